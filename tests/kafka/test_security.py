@@ -1,6 +1,8 @@
 """TLS, SASL, namespaces and permissions."""
 
+import select
 import subprocess
+from functools import partial
 
 import pytest
 from launcher import HOST, free_address
@@ -17,6 +19,7 @@ PASSWORD = "correct horse, =battery"
 PASSWORD_MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 RECORDS = numbered(0, 3)
 TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, SASL_AUTHENTICATION_FAILED = 29, 30, 58
+NOT_COORDINATOR, REBALANCE_IN_PROGRESS = 16, 27
 
 
 def able(mechanism):
@@ -220,6 +223,34 @@ def test_revoking_a_key_closes_its_connections(secured):
         with pytest.raises(ConnectionError):
             wire.produce(topic, batch([b"after"]))
     assert values(secured.read(topic)) == [b"before"]
+
+
+def test_an_interrupted_rebalance_makes_the_member_join_again(secured):
+    # With any other retriable code, KafkaJS goes on reading the partitions that it is about to lose.
+    user = unique("user")
+    secured.cli("user", "create", user, "--grant", "manage:namespace:default/default", stdin=PASSWORD)
+    with Wire(secured.address) as leader, Wire(secured.address) as wire:
+        leader.login("$key", create_key(secured, "manage:namespace:default/default"))
+        wire.login(user, PASSWORD)
+
+        def interrupt(sent):
+            def has_responded():
+                secured.cli("user", "grant", user, f"publish:topic:{unique('topic')}")
+                return select.select([wire.socket], [], [], 0)[0]
+
+            until(has_responded)
+            return wire.receive(*sent).error_code
+
+        group, first = leader.stable_group()
+        member = wire.receive(*wire.send_join(group)).member_id
+        sent = wire.send_join(group, member)
+        until(lambda: leader.heartbeat(group, first.member_id, first.generation_id) == REBALANCE_IN_PROGRESS)
+        generation = leader.receive(*leader.send_join(group, first.member_id)).generation_id
+        assert wire.receive(*sent).error_code == 0
+
+        sync = wire.send("SyncGroup", 3, group_id=group, generation_id=generation, member_id=member, assignments=[])
+        join = partial(wire.send_join, group, member, protocols=[{"name": "custom", "metadata": b"changed"}])
+        assert (interrupt(sync), interrupt(join())) == (NOT_COORDINATOR, NOT_COORDINATOR)
 
 
 @full

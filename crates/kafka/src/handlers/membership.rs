@@ -7,6 +7,7 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse};
 use lockgate_catalog::access::Action;
+use lockgate_wire::Error;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::TIMEOUT_MS;
 use lockgate_wire::proto::classic_group::Step;
@@ -22,6 +23,18 @@ use crate::topics;
 
 /// The protocol type whose metadata and assignments name topics.
 pub(super) const CONSUMER: &str = lockgate_wire::classic_consumer::PROTOCOL_TYPE;
+
+/// The only code after which every client repeats a join or a sync. KafkaJS would otherwise continue with its old
+/// partitions while the rebalance completes, and so repeat the records of their new owners.
+const REJOIN: Code = Code::NotCoordinator;
+
+/// Clients do not retry every step after `CoordinatorLoadInProgress`, so `retry` replaces it.
+fn step_failure(error: Error, retry: Code) -> Failure {
+    match Failure::of_group(error) {
+        Failure { code: Code::CoordinatorLoadInProgress, message } => Failure::new(retry, message),
+        failure => failure,
+    }
+}
 
 /// A member of a group, as a request names it.
 #[derive(Clone)]
@@ -41,15 +54,9 @@ impl Member {
 
     /// Takes a step, and repeats it for as long as it is pending.
     async fn step(&self, cx: &Cx, step: Step) -> Outcome<ClassicGroupOk> {
-        let is_join = matches!(step, Step::Join(_));
         let is_leave = matches!(step, Step::Leave(_));
-        let failure = |error| match Failure::of_group(error) {
-            // Clients retry this code only for a join.
-            Failure { code: Code::CoordinatorLoadInProgress, message } if !is_join => {
-                Failure::new(Code::CoordinatorNotAvailable, message)
-            }
-            failure => failure,
-        };
+        let retry = if matches!(step, Step::Join(_) | Step::Sync(_)) { REJOIN } else { Code::CoordinatorNotAvailable };
+        let failure = |error| step_failure(error, retry);
         let topics::Group { name: group, topic_id, partition } =
             topics::group(cx, &self.group).await.map_err(failure)?;
         let (member, instance_id, generation) = (self.id.clone(), self.instance_id.clone(), self.generation as u64);
@@ -104,7 +111,7 @@ async fn subscribed_topics(cx: &Cx, subscriptions: &[Bytes]) -> Outcome<Vec<u64>
         // Not from the cache: the id of a deleted topic would make every join fail.
         match topics::look_up(cx, &name).await {
             Ok(topic) if topic.kind() != proto::TopicKind::Cache => ids.push(topic.topic_id),
-            Err(error) if error.advice() != Advice::Terminal => return Err(Failure::of_group(error)),
+            Err(error) if error.advice() != Advice::Terminal => return Err(step_failure(error, REJOIN)),
             Ok(_) | Err(_) => {}
         }
     }
