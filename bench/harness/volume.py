@@ -37,7 +37,9 @@ class Volume:
         return parse_stat(Path("/sys/block", self.device.name, "stat").read_text())
 
     def sync(self) -> None:
-        subprocess.run(["sync", "--file-system", self.directory], check=True, timeout=START_SECONDS)
+        # Without a pipe to wait on, a timeout makes Python poll for the exit every 50 ms.
+        command = ["sync", "--file-system", str(self.directory)]
+        subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=START_SECONDS)
 
     def trim(self) -> None:
         """Frees the memory that deleted files occupied."""

@@ -141,8 +141,12 @@ def remote_read_rate(run: Run, node: Node, records: int) -> float:
     command = node.command("consume", "data", "--format", "raw", "--max", remote)
     start = time.monotonic()
     with path.open("wb") as file:
-        subprocess.run(command, stdout=file, env=environment(), check=True, timeout=TRANSFER_TIMEOUT)
+        # Without a pipe to wait on, a timeout makes Python poll for the exit every 50 ms.
+        result = subprocess.run(
+            command, stdout=file, stderr=subprocess.PIPE, env=environment(), timeout=TRANSFER_TIMEOUT
+        )
     seconds = time.monotonic() - start
+    assert result.returncode == 0, result.stderr.decode()
     assert path.stat().st_size == remote * RECORD_BYTES
     path.unlink()
     return remote * RECORD_BYTES / seconds

@@ -56,8 +56,9 @@ class Workload:
         return float(bench(path, "consume", self.backlog)["records_per_second"])
 
     def kafka_rate(self, path: Cluster) -> float:
-        start = time.monotonic()
-        subprocess.run(kcat(path, self.backlog, 0, self.backlog_records), check=True, timeout=STEP_SECONDS)
+        command, start = kcat(path, self.backlog, 0, self.backlog_records), time.monotonic()
+        # Without a pipe to wait on, a timeout makes Python poll for the exit every 50 ms, which is a tenth of a pass.
+        subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=STEP_SECONDS)
         return self.backlog_records / (time.monotonic() - start)
 
     def latency_ms(self, path: Cluster) -> float:
