@@ -171,7 +171,10 @@ impl<'a> Inventory<'a> {
             self.add_json_fields(&broker, THIRD_JSON_COMMANDS);
             self.add_cluster_json_fields();
             self.names.extend(response_enums::inventory(&broker));
-            wait_until("the queues are sampled", || broker.get("/metrics").1.contains("lockgate_queue_ready{"));
+            wait_until("the queues are sampled, and the deleted group no longer is", || {
+                let metrics = broker.get("/metrics").1;
+                metrics.contains("lockgate_queue_ready{") && !metrics.contains("lockgate_group_lag{")
+            });
         }
         self.add_metrics(&broker);
         drop(broker);
