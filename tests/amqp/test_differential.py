@@ -71,21 +71,24 @@ def policy_recordings(managed_rabbitmq, first):
     return {seed: record(theirs.endpoint, seed, PolicyGenerator, theirs) for seed in range(first, first + SEQUENCES)}
 
 
-def assert_replays(recordings, endpoint, intended, management=None):
+def assert_replays(recordings, endpoint, intended, **apis):
     differences = []
     for seed, recording in recordings.items():
-        differences += replay(endpoint, seed, *recording, management)
+        differences += replay(endpoint, seed, *recording, **apis)
         if sum(one.signature.endswith("TimeoutError") for one in differences) >= MAX_TIMEOUTS:
             break
     if unexpected := [one for one in differences if not (one.history and any(it(one) for it in intended))]:
         pytest.fail(report(unexpected), pytrace=False)
 
 
-def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout):
-    # On RabbitMQ itself, this checks that the sequences do not depend on timing.
-    assert_replays(recordings, endpoint, () if layout == "rabbitmq" else INTENDED)
+def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout, cluster):
+    if layout == "rabbitmq":
+        # This checks that the sequences do not depend on timing.
+        assert_replays(recordings, endpoint, ())
+    else:
+        assert_replays(recordings, endpoint, INTENDED, lockgate=Api.of(cluster.nodes[1]))
 
 
 def test_changing_policies_have_the_reference_effects(policy_recordings, either, request):
     intended = () if request.node.callspec.id == "reference" else INTENDED
-    assert_replays(policy_recordings, either.endpoint, intended, either)
+    assert_replays(policy_recordings, either.endpoint, intended, api=either)

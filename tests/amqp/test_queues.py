@@ -110,6 +110,18 @@ def test_a_dead_letter_records_its_cause(channel, queue, reason, arguments, prop
     assert (headers["x-first-death-reason"], headers["x-first-death-queue"]) == (reason, source)
 
 
+@pytest.mark.parametrize("limit", [{"x-max-length": 2}, {"x-max-length-bytes": 2}], ids=["messages", "bytes"])
+def test_a_dead_letter_displaces_the_head_of_a_full_queue(channel, queue, limit):
+    full = dead_lettering(channel, queue, limit)
+    fill(channel, full, 2)
+    source = dead_lettering(channel, full, {})
+    channel.put(source, b"2")
+    channel.send(Basic.Reject(channel.get(source, no_ack=False).method.delivery_tag, requeue=False))
+    assert until(lambda: channel.get(queue)).body == b"0"
+    assert [channel.get(full).body for _ in range(2)] == [b"1", b"2"]
+    assert not channel.get(full)
+
+
 def test_a_retry_loop_counts_its_rejections(channel):
     work = unique("work")
     channel.declare(

@@ -186,8 +186,26 @@ def settle(session, expected):
         pause(start)
 
 
-def replay(endpoint, seed, generator, recorded, api=None):
-    """Yields the differences, up to the step after which the brokers' states differ."""
+def await_dead_letters(lockgate, generator):
+    """Waits until the first queue holds no dead letters.
+
+    A letter that displaces the head of a full queue changes no count, so the next step could overtake it.
+    """
+    start = time.monotonic()
+    # A target that rejects publishes can hold a letter back indefinitely.
+    while time.monotonic() - start < SETTLE_SECONDS:
+        status, queue = lockgate.request("GET", f"queues/VHOST/{generator.queues[QUEUE_CHANNELS[0]]}")
+        assert status in (200, 404), queue
+        if status == 404 or queue["messages"] == queue["messages_ready"] + queue["messages_unacknowledged"]:
+            return
+        pause(start)
+
+
+def replay(endpoint, seed, generator, recorded, api=None, lockgate=None):
+    """Yields the differences, up to the step after which the brokers' states differ.
+
+    `api` takes the policies. `lockgate` is the management API of a broker that moves dead letters asynchronously.
+    """
     history = []
     try:
         with Peer(endpoint) as peer:
@@ -195,6 +213,8 @@ def replay(endpoint, seed, generator, recorded, api=None):
             for step, expected in recorded:
                 history.append(step)
                 session.send(step)
+                if lockgate and isinstance(step.method, Basic.Reject | Basic.Nack):
+                    await_dead_letters(lockgate, generator)
                 paths = settle(session, expected)
                 for path, (ours, theirs) in paths.items():
                     # Any step can cause a delivery, so it says nothing about the cause of a wrong property.
