@@ -73,6 +73,8 @@ pub struct Connection {
     has_input_ended: bool,
     events: Vec<Event>,
     has_deliveries: bool,
+    /// What [`Self::take_holds_work`] has last returned.
+    holds_work: bool,
     handshake: Handshake,
     handshake_deadline: MonoTime,
     refresh_at: MonoTime,
@@ -94,6 +96,7 @@ impl Connection {
             has_input_ended: false,
             events: Vec::new(),
             has_deliveries: false,
+            holds_work: false,
             handshake: Handshake::default(),
             handshake_deadline: now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS),
             refresh_at: now.mono,
@@ -167,6 +170,12 @@ impl Connection {
             unsent_bytes: self.cx.output.backlog_bytes() as u64,
             is_blocked: self.is_stalled(),
         })
+    }
+
+    /// Whether it has consumers or leases to hand back when it closes, if that has changed since the last call.
+    pub fn take_holds_work(&mut self) -> Option<bool> {
+        let holds_work = !self.cx.members.is_empty();
+        (std::mem::replace(&mut self.holds_work, holds_work) != holds_work).then_some(holds_work)
     }
 
     /// The publishes that it has dropped for lack of a queue since the last call.

@@ -229,6 +229,7 @@ impl Translator for lockgate_amqp::Connection {
 
     fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
         self.take_details().into_iter().for_each(|details| shard.translated(connection).describe_client(details));
+        self.take_holds_work().into_iter().for_each(|holds| shard.translated(connection).set_holds_work(holds));
         shard.translated(connection).count_unroutable(self.take_unroutable());
         self.take_routed(|namespace, exchange, published, routed| {
             shard.translated(connection).count_routed(namespace, exchange, published, routed)

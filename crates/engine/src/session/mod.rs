@@ -411,6 +411,11 @@ impl Sessions {
         self.attached.values().all(|session| session.credit.requests == 0)
     }
 
+    /// Whether a translator has yet to hand back consumers or leases. It has no request in flight between retries.
+    pub(crate) fn hold_work(&self) -> bool {
+        self.attached.values().any(|session| session.client.holds_work && session.phase != Phase::Closed)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.attached.len()
     }

@@ -66,6 +66,8 @@ pub(crate) struct Client {
     pub(crate) details_memory: MonitoringCharge,
     /// Its translator waits for a result that may be the only copy of removed data.
     pub(crate) has_pending_removal: bool,
+    /// Its translator has consumers or leases, which it hands back when the broker shuts down.
+    pub(crate) holds_work: bool,
 }
 
 impl Client {
@@ -159,6 +161,7 @@ impl Session {
                 details: None,
                 details_memory: Default::default(),
                 has_pending_removal: false,
+                holds_work: false,
             },
             listener,
             phase: Phase::Handshake,

@@ -17,6 +17,8 @@ const TRANSFER_MS: u64 = 1_000;
 /// How long a draining shard keeps following other leaders, whose clients may need it if those stop too. Under heavy
 /// load it would otherwise never finish checkpointing.
 const FOLLOW_ON_MS: u64 = 1_000;
+/// How long a draining shard waits for translators to hand back work, whose leader another shard may be transferring.
+const HAND_BACK_MS: u64 = TRANSFER_MS;
 /// How often a shutdown checks whether it can proceed.
 const POLL_MS: u64 = 5;
 
@@ -31,6 +33,8 @@ pub(super) struct Shutdown {
     follows_until: Option<MonoTime>,
     /// When a long backlog of file operations is abandoned.
     backlog_until: MonoTime,
+    /// When translators that still hold work are cut off.
+    hand_back_until: MonoTime,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -89,6 +93,7 @@ impl Shutdown {
         self.step = Step::Draining;
         self.follows_until = Some(now.plus_ms(FOLLOW_ON_MS));
         self.backlog_until = now.plus_ms(SHUTDOWN_BACKLOG_MS);
+        self.hand_back_until = now.plus_ms(HAND_BACK_MS).min(self.ends_by);
     }
 
     /// How long connections may take to send their last frames.
@@ -120,6 +125,9 @@ impl Shutdown {
             Step::Draining => {
                 parts.store.journals.sync_now(env, outbox, raft);
                 parts.replicas.wake(|partition| !partition.is_settled());
+                if now < self.hand_back_until && parts.sessions.hold_work() {
+                    return Some(Action::Wait);
+                }
                 if is_late {
                     self.warn_of_drain_timeout(env, outbox, parts);
                 }

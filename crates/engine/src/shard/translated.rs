@@ -49,6 +49,13 @@ impl TranslatedConnection<'_> {
         }
     }
 
+    /// Makes a shutdown wait briefly for the connection to hand back its consumers and leases.
+    pub fn set_holds_work(&mut self, holds_work: bool) {
+        if let Some(session) = self.core.sessions.get_mut(self.key) {
+            session.client.holds_work = holds_work;
+        }
+    }
+
     /// Records the output that the client has not read, for listings.
     pub fn describe_backlog(&mut self, bytes: usize) {
         if let Some(session) = self.core.sessions.get_mut(self.key) {

@@ -405,3 +405,39 @@ fn an_exclusive_consumer_that_closes_during_an_election_frees_its_queue() {
     assert_eq!(peer.call(fixture, ConnectionClose::default()).id(), ConnectionCloseOk::ID);
     assert_eq!(Peer::open(fixture, node).call(fixture, exclusive).id(), BasicConsumeOk::ID);
 }
+
+#[test]
+fn an_exclusive_consumer_frees_its_queue_when_its_broker_shuts_down() {
+    for is_on_leader in [true, false] {
+        let fixture = &mut Fixture::new(Layout::Gateway);
+        let follower = Peer::with_queue(fixture, Table::default());
+        let (leader, follower) = (fixture.brokers.leader(("q", 0)), fixture.socket(follower.client).node);
+        let (node, other) = if is_on_leader { (leader, follower) } else { (follower, leader) };
+        let exclusive = BasicConsume { exclusive: true, ..consume("q") };
+        assert_eq!(Peer::open(fixture, node).call(fixture, exclusive.clone()).id(), BasicConsumeOk::ID);
+        fixture.advance(1_000);
+        // In both cases, the queue's leader changes during the shutdown.
+        if !is_on_leader {
+            super::redis_pubsub::drain(fixture, leader);
+        }
+        fixture.brokers.cluster.node(node).begin_stop();
+        fixture.advance(1_000);
+        let stopping = fixture.brokers.cluster.node(node);
+        assert_eq!(stopping.stopped, stopping.shards.len());
+        fixture.kill(node);
+        assert_eq!(Peer::open(fixture, other).call(fixture, exclusive).id(), BasicConsumeOk::ID, "{is_on_leader}");
+    }
+}
+
+#[test]
+fn a_consumer_without_a_leader_delays_a_shutdown_only_briefly() {
+    let fixture = &mut Fixture::new(Layout::Gateway);
+    let mut peer = Peer::with_queue(fixture, Table::default());
+    let node = fixture.socket(peer.client).node;
+    peer.consume(fixture, 0);
+    [1, 2].into_iter().for_each(|step| fixture.kill((node + step) % 3));
+    fixture.brokers.cluster.node(node).begin_stop();
+    fixture.advance(2_500);
+    let stopping = fixture.brokers.cluster.node(node);
+    assert_eq!(stopping.stopped, stopping.shards.len());
+}
