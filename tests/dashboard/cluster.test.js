@@ -92,6 +92,7 @@ test("an outage shows its problems, and what is unknown as unknown", async (t) =
   await page.getByRole("heading", { level: 1 }).getByText("Unknown").waitFor();
   for (const name of ["Nodes", "Partitions"])
     await page.locator(".tile", { hasText: name }).getByText("unknown").waitFor();
-  assert.doesNotMatch(await page.locator(".tiles").innerText(), /\d/);
+  // The figures come from two polls, which fail one after the other.
+  await until("tiles without figures", async () => !/\d/.test(await page.locator(".tiles").innerText()));
   assert.doesNotMatch(await page.getByLabel("Needs attention").innerText(), /catalog/);
 });
