@@ -25,6 +25,8 @@ const MAX_BACKLOG_BYTES: usize = 64 << 20;
 const HANDSHAKE_TIMEOUT_MS: u64 = 30_000;
 /// How long the broker waits for `connection.close-ok`.
 const CLOSE_OK_TIMEOUT_MS: u64 = 1_000;
+/// How long a connection tries to hand back its consumers and leases in a shutdown. The engine waits as long.
+const SHUTDOWN_TIMEOUT_MS: u64 = 2_000;
 /// How long the client has to close the socket after `connection.close-ok`. amqp091-go takes an earlier end for an error.
 const LINGER_MS: u64 = 3_000;
 /// How often an idle connection releases its view, and consumers look for new partitions and timeouts.
@@ -439,10 +441,11 @@ impl Connection {
         self.cx.output.method(0, failure.to_connection_close());
         let (due, is_shutdown) = (self.cx.now.mono.plus_ms(CLOSE_OK_TIMEOUT_MS), self.cx.native.is_going_away());
         let end = if is_shutdown { End::Graceful } else { End::Failed(format!("AMQP: {failure}")) };
+        let shutdown_deadline = self.cx.now.mono.plus_ms(SHUTDOWN_TIMEOUT_MS);
         let closing = self.close(end.clone());
         (closing.end, closing.close_ok_due) = (end, Some(due));
         if is_shutdown {
-            closing.deadline = due;
+            closing.deadline = shutdown_deadline;
         }
     }
 

@@ -3,6 +3,7 @@
 //! Produce requests overlap once they have queued their batches. Every other request runs alone, as in Kafka.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
@@ -61,6 +62,8 @@ pub struct Connection {
     /// Why the login has ended. Earlier Produce requests still get their responses, or the client would resend them.
     logged_out: Option<String>,
     departure: Departure,
+    /// What [`Self::take_holds_work`] has last returned.
+    holds_work: bool,
     tasks: VecDeque<Handler>,
     responses: VecDeque<OutFrame>,
     unsent_bytes: usize,
@@ -80,6 +83,7 @@ impl Connection {
             large: None,
             logged_out: None,
             departure: Departure::default(),
+            holds_work: false,
             tasks: VecDeque::new(),
             responses: VecDeque::new(),
             unsent_bytes: 0,
@@ -143,6 +147,12 @@ impl Connection {
         }
         self.departure.received(&request);
         (self.waiting, self.active_at) = (Some(request), now);
+    }
+
+    /// Whether it has share acknowledgements to complete, if that has changed since the last call.
+    pub fn take_holds_work(&mut self) -> Option<bool> {
+        let holds_work = Rc::strong_count(&self.cx.acknowledging) > 1;
+        (std::mem::replace(&mut self.holds_work, holds_work) != holds_work).then_some(holds_work)
     }
 
     /// The engine has sent an unsolicited message.

@@ -45,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) backlog: RefCell<Backlog>,
     pub(crate) fetcher: RefCell<Fetcher>,
     pub(crate) share_session: RefCell<Option<ShareSession>>,
+    /// Counts the share acknowledgements without an outcome; each holds a clone.
+    pub(crate) acknowledging: Rc<()>,
     pub(crate) offset_watch: RefCell<OffsetWatch>,
     /// The id of `__consumer_offsets`, once the connection has looked it up.
     pub(crate) offsets_topic_id: Cell<Option<u64>>,
@@ -84,6 +86,7 @@ impl Context {
             backlog: RefCell::default(),
             fetcher: RefCell::default(),
             share_session: RefCell::default(),
+            acknowledging: Rc::default(),
             offset_watch: OffsetWatch::new(now).into(),
             offsets_topic_id: Cell::default(),
             new_member: RefCell::default(),

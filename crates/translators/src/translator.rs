@@ -133,6 +133,10 @@ impl Translator for lockgate_kafka::Connection {
         Self::reserve(self, bytes, now);
     }
 
+    fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
+        self.take_holds_work().into_iter().for_each(|holds| shard.translated(connection).set_holds_work(holds));
+    }
+
     fn observe(&mut self, shard: &Shard, _: ConnectionId) {
         self.set_isolated(shard.is_isolated());
     }

@@ -8,6 +8,7 @@ pub(crate) mod reservation;
 use self::caches::CacheLedger;
 use self::connections::ConnectionMemory;
 use self::pools::MemoryPools;
+use crate::session::HeldWork;
 
 /// A handle to a node's memory counters. The host creates one per start, and gives it to every shard's recovery.
 #[derive(Clone, Default, Debug)]
@@ -16,4 +17,5 @@ pub struct NodeMemory {
     pub pools: MemoryPools,
     pub(crate) connections: ConnectionMemory,
     pub(crate) caches: CacheLedger,
+    pub(crate) held_work: HeldWork,
 }

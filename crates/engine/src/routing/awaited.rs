@@ -94,7 +94,7 @@ mod tests {
             details: None,
             details_memory: Default::default(),
             has_pending_removal: false,
-            holds_work: false,
+            work_holder: None,
             zone: None,
             is_streaming: false,
         };

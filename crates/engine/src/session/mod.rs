@@ -13,6 +13,7 @@ mod dense;
 mod exclusive;
 mod expiry;
 mod handshake;
+mod held_work;
 mod interests;
 mod rationed;
 mod reconcile;
@@ -36,6 +37,7 @@ use self::credit::Totals;
 pub(crate) use self::exclusive::local_session;
 use self::exclusive::{ExclusiveQueues, dispossessed};
 use self::expiry::Expiry;
+pub(crate) use self::held_work::HeldWork;
 pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
 use self::rationed::Rationed;
 pub(crate) use self::reconcile::{Continued, reconcile};
@@ -375,7 +377,7 @@ impl Sessions {
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
             return 0;
         };
-        session.phase = Phase::Closed;
+        (session.phase, session.client.work_holder) = (Phase::Closed, None);
         self.outbox.push_back((key, Outgoing::Close { flush_ms }));
         u64::from(!key.is_forwarded())
     }
@@ -409,11 +411,6 @@ impl Sessions {
     /// Whether no attached session has a request in flight. A shutdown does not wait for slow readers.
     pub(crate) fn are_settled(&self) -> bool {
         self.attached.values().all(|session| session.credit.requests == 0)
-    }
-
-    /// Whether a translator has yet to hand back consumers or leases. It has no request in flight between retries.
-    pub(crate) fn hold_work(&self) -> bool {
-        self.attached.values().any(|session| session.client.holds_work && session.phase != Phase::Closed)
     }
 
     pub(crate) fn count(&self) -> usize {

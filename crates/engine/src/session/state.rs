@@ -7,6 +7,7 @@ use lockgate_wire::{MonoTime, ShardId, proto};
 
 use super::affinity::Affinity;
 use super::credit::Credit;
+use super::held_work::WorkHolder;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
 use crate::admission::Identity;
@@ -66,8 +67,8 @@ pub(crate) struct Client {
     pub(crate) details_memory: MonitoringCharge,
     /// Its translator waits for a result that may be the only copy of removed data.
     pub(crate) has_pending_removal: bool,
-    /// Its translator has consumers or leases, which it hands back when the broker shuts down.
-    pub(crate) holds_work: bool,
+    /// Set while its translator has work to hand back before the broker stops.
+    pub(crate) work_holder: Option<WorkHolder>,
 }
 
 impl Client {
@@ -161,7 +162,7 @@ impl Session {
                 details: None,
                 details_memory: Default::default(),
                 has_pending_removal: false,
-                holds_work: false,
+                work_holder: None,
             },
             listener,
             phase: Phase::Handshake,

@@ -17,8 +17,8 @@ const TRANSFER_MS: u64 = 1_000;
 /// How long a draining shard keeps following other leaders, whose clients may need it if those stop too. Under heavy
 /// load it would otherwise never finish checkpointing.
 const FOLLOW_ON_MS: u64 = 1_000;
-/// How long a draining shard waits for translators to hand back work, whose leader another shard may be transferring.
-const HAND_BACK_MS: u64 = TRANSFER_MS;
+/// How long a draining shard waits for the node's translators to hand back work. That outlasts another shard's transfers.
+const HAND_BACK_MS: u64 = 2 * TRANSFER_MS;
 /// How often a shutdown checks whether it can proceed.
 const POLL_MS: u64 = 5;
 
@@ -93,7 +93,8 @@ impl Shutdown {
         self.step = Step::Draining;
         self.follows_until = Some(now.plus_ms(FOLLOW_ON_MS));
         self.backlog_until = now.plus_ms(SHUTDOWN_BACKLOG_MS);
-        self.hand_back_until = now.plus_ms(HAND_BACK_MS).min(self.ends_by);
+        // A short drain timeout must leave time to end the journals.
+        self.hand_back_until = now.plus_ms(HAND_BACK_MS.min(self.ends_by.ms_since(now) / 2));
     }
 
     /// How long connections may take to send their last frames.
@@ -125,7 +126,7 @@ impl Shutdown {
             Step::Draining => {
                 parts.store.journals.sync_now(env, outbox, raft);
                 parts.replicas.wake(|partition| !partition.is_settled());
-                if now < self.hand_back_until && parts.sessions.hold_work() {
+                if now < self.hand_back_until && !env.memory.held_work.is_empty() {
                     return Some(Action::Wait);
                 }
                 if is_late {

@@ -49,10 +49,10 @@ impl TranslatedConnection<'_> {
         }
     }
 
-    /// Makes a shutdown wait briefly for the connection to hand back its consumers and leases.
+    /// Makes a shutdown wait briefly for the connection to hand back its consumers, leases or acknowledgements.
     pub fn set_holds_work(&mut self, holds_work: bool) {
-        if let Some(session) = self.core.sessions.get_mut(self.key) {
-            session.client.holds_work = holds_work;
+        if let Some(session) = self.core.sessions.get_mut(self.key).filter(|session| session.phase != Phase::Closed) {
+            session.client.work_holder = holds_work.then(|| self.core.env.memory.held_work.hold());
         }
     }
 

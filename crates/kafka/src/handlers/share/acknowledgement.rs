@@ -1,5 +1,7 @@
 //! One partition's acknowledgements. Kafka's clients never repeat them, so the broker does, through a stall or an election.
 
+use std::rc::Rc;
+
 use lockgate_tasks::TypedCall;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{ShareWork, ShareWorkOk};
@@ -17,6 +19,7 @@ const PAUSE_MS: u64 = 25;
 pub(super) struct Acknowledgement {
     request: ShareWork,
     call: TypedCall<ShareWorkOk>,
+    counted: Rc<()>,
 }
 
 fn is_transient(error: &Error) -> bool {
@@ -25,12 +28,12 @@ fn is_transient(error: &Error) -> bool {
 
 impl Acknowledgement {
     pub(super) fn send(cx: &Cx, request: ShareWork) -> Self {
-        Self { call: cx.call(request.clone()), request }
+        Self { call: cx.call(request.clone()), request, counted: cx.acknowledging.clone() }
     }
 
     /// `acquired` are the partition's records in the same response. A repetition must not end their new leases.
     pub(super) async fn outcome(self, cx: &Cx, acquired: &[Run], deadline: MonoTime) -> Outcome<()> {
-        let Self { request, call } = self;
+        let Self { request, call, counted: _counted } = self;
         let Err(mut error) = call.await else { return Ok(()) };
         let acks = &request.acks;
         let is_named = |run: &Run| {

@@ -437,7 +437,36 @@ fn a_consumer_without_a_leader_delays_a_shutdown_only_briefly() {
     peer.consume(fixture, 0);
     [1, 2].into_iter().for_each(|step| fixture.kill((node + step) % 3));
     fixture.brokers.cluster.node(node).begin_stop();
-    fixture.advance(2_500);
+    fixture.advance(3_500);
     let stopping = fixture.brokers.cluster.node(node);
     assert_eq!(stopping.stopped, stopping.shards.len());
+}
+
+#[test]
+fn a_shutdown_keeps_the_acknowledgements_that_have_arrived() {
+    // The queue is on each shard in turn.
+    for earlier_queues in 0..4 {
+        let fixture = &mut Fixture::new(Layout::Standalone);
+        for number in 0..earlier_queues {
+            let declare = QueueDeclare { queue: format!("q{number}").as_str().into(), ..Default::default() };
+            assert_eq!(Peer::open(fixture, 0).call(fixture, declare).id(), QueueDeclareOk::ID);
+        }
+        let mut peer = Peer::with_queue(fixture, Table::default());
+        peer.publish(fixture, "q".into(), &Properties::default(), &["a"; 20]);
+        peer.consume(fixture, 0);
+        fixture.advance(1_000);
+        // The connection sends 16 of them, and keeps the others until those are committed.
+        fixture.brokers.cluster.node(0).hold_journal = true;
+        (1..=20).for_each(|delivery_tag| peer.send(fixture, BasicAck { delivery_tag, multiple: false }));
+        fixture.brokers.cluster.node(0).begin_stop();
+        fixture.brokers.cluster.node(0).release();
+        fixture.brokers.advance(50);
+        fixture.advance(100);
+        let stopping = fixture.brokers.cluster.node(0);
+        assert_eq!(stopping.stopped, stopping.shards.len());
+        fixture.kill(0);
+        fixture.brokers.start(0);
+        fixture.advance(60_000);
+        assert_eq!(Peer::open(fixture, 0).ready(fixture), 0, "after {earlier_queues} queues");
+    }
 }

@@ -163,6 +163,21 @@ fn an_acknowledgement_outlasts_a_stall_and_an_election() {
 }
 
 #[test]
+fn a_shutdown_waits_for_an_acknowledgement_that_is_being_repeated() {
+    let fixture = &mut Fixture::new(Layout::Gateway);
+    let mut consumer = Consumer::join(fixture);
+    assert_eq!(consumer.fetch(fixture, 1), [(1, 1)]);
+    fixture.advance(200);
+    let (leader, node) = (fixture.brokers.leader(("t", 0)), fixture.socket(consumer.client).node);
+    assert_ne!(leader, node);
+    fixture.kill(leader);
+    fixture.brokers.start(leader);
+    let sent = fixture.send(consumer.client, &consumer.member.fetch(0, &[(1, Accept)]));
+    fixture.brokers.cluster.node(node).begin_stop();
+    assert_eq!(fixture.response(sent).responses[0].partitions[0].acknowledge_error_code, 0);
+}
+
+#[test]
 fn records_keep_the_timestamp_type_of_their_batch() {
     for fixture in &mut Vec::from_iter(layouts()) {
         let mut consumer = Consumer::join(fixture);
