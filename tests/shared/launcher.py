@@ -1,7 +1,9 @@
 """Starts and stops server processes on loopback. The `reference` package has those of other products."""
 
+import errno
 import os
 import re
+import secrets
 import signal
 import socket
 import subprocess
@@ -29,8 +31,16 @@ def free_address() -> str:
 
 def free_port() -> int:
     """For servers that must bind 127.0.0.1. Prefer `free_address`, because another process can take this port."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
+    while True:
+        # Outgoing connections take their ports from 32768 upwards.
+        port = 20_000 + secrets.randbelow(10_000)
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        else:
+            return port
 
 
 def shard_count(default: int) -> int:
