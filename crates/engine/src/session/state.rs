@@ -7,12 +7,12 @@ use lockgate_wire::{MonoTime, ShardId, proto};
 
 use super::affinity::Affinity;
 use super::credit::Credit;
-use super::held_work::WorkHolder;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
 use crate::admission::Identity;
 use crate::api::mesh::Message;
 use crate::api::{Departure, Incoming, Serial, SessionKey, Subscriptions};
+use crate::memory::held_work::WorkHolder;
 use crate::memory::pools::MonitoringCharge;
 use crate::runtime::Env;
 
