@@ -71,6 +71,18 @@ def policy_recordings(managed_rabbitmq, first):
     return {seed: record(theirs.endpoint, seed, PolicyGenerator, theirs) for seed in range(first, first + SEQUENCES)}
 
 
+@pytest.fixture
+def without_balancing(layout, cluster):
+    """Keeps the leaders in place, because a new leader sets `redelivered` on messages that were only waiting."""
+    if layout != "proxied":
+        yield
+        return
+    cluster.cli("settings", "set", "placement.balance=off")
+    cluster.sync()
+    yield
+    cluster.cli("settings", "set", "placement.balance=")
+
+
 def assert_replays(recordings, endpoint, intended, **apis):
     differences = []
     for seed, recording in recordings.items():
@@ -81,6 +93,7 @@ def assert_replays(recordings, endpoint, intended, **apis):
         pytest.fail(report(unexpected), pytrace=False)
 
 
+@pytest.mark.usefixtures("without_balancing")
 def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout, cluster):
     if layout == "rabbitmq":
         # This checks that the sequences do not depend on timing.
