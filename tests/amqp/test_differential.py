@@ -40,8 +40,21 @@ def starts_rejecting_with_a_lower_limit(difference):
     return definition.get("overflow", "").startswith("reject") and has_limit and is_trim
 
 
+def gets_ahead_of_an_expired_message(difference):
+    last = difference.history[-1].method
+    if difference.signature != "Basic.Get: response.message_count":
+        return False
+    policies = [step.method for step in difference.history if isinstance(step.method, Policy)]
+    return any(one.queue == last.queue and one.definition.get("message-ttl") == 0 for one in policies)
+
+
 # The intended differences, which docs/reference/amqp.md must list.
-INTENDED = (requeues_into_limited_queue, commits_after_deletion, starts_rejecting_with_a_lower_limit)
+INTENDED = (
+    requeues_into_limited_queue,
+    commits_after_deletion,
+    starts_rejecting_with_a_lower_limit,
+    gets_ahead_of_an_expired_message,
+)
 
 
 @pytest.fixture(scope="session")

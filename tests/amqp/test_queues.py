@@ -43,6 +43,19 @@ def test_only_rabbitmq_exceeds_the_prefetch_of_a_reused_tag(layout, channel, que
     assert (channel.inspect(queue), list(channel.events)) == ((2 - len(expected), 1), [])
 
 
+def test_only_rabbitmq_drops_an_expired_successor_before_it_responds_to_get(layout, peer, channel, queue):
+    consumer = peer.channel()
+    consumer.consume(queue)
+    for body, expiration in [(b"first", None), (b"expired", "0"), (b"last", None)]:
+        channel.put(queue, body, expiration=expiration)
+        assert consumer.event().body == body
+    consumer.close()
+    until(lambda: channel.inspect(queue) == (3, 0))
+    assert channel.get(queue).method.message_count == (1 if layout == "rabbitmq" else 2)
+    until(lambda: channel.inspect(queue) == (1, 0))
+    assert channel.drain(queue) == [b"last"]
+
+
 def test_closing_a_channel_requeues_what_is_unacknowledged(peer, channel, queue):
     fill(channel, queue, 3)
     consumer = peer.channel()
