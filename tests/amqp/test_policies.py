@@ -37,6 +37,18 @@ def test_a_shorter_time_to_live_spares_the_backlog(either, kind):
         assert until(lambda: channel.drain("dead")) == [b"jobs"]
 
 
+def test_a_time_to_live_that_is_replaced_at_once_spares_later_messages(api):
+    with Peer(api.endpoint) as peer:
+        channel = peer.channel(confirm=True)
+        channel.declare("jobs")
+        bodies = [b"%d" % number for number in range(10)]
+        for body in bodies:
+            set_policy(api, "jobs", {"message-ttl": 0})
+            set_policy(api, "jobs", {"message-ttl": 3_600_000})
+            channel.put("jobs", body)
+        assert channel.drain("jobs") == bodies
+
+
 def test_a_message_expires_although_its_policy_is_gone(either):
     with Peer(either.endpoint) as peer:
         channel = peer.channel(confirm=True)

@@ -4,6 +4,7 @@
 //! has changed. The catalog supplies the value before the first change, so a queue whose policy never changes logs nothing.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use lockgate_catalog::view::TopicView;
 use prost::Message;
@@ -44,8 +45,14 @@ impl PolicyTtls {
         period.map_or_else(|| longer(self.latest_ms, current_ms), |period| period.ttl_ms)
     }
 
+    /// The result of a change that happened somewhere among the `uncertain` messages. Those get the longer value.
+    pub(super) fn changed_within(&self, ttl_ms: Option<u64>, log_start: u64, uncertain: Range<u64>) -> Self {
+        let either = longer(self.latest_ms, ttl_ms);
+        self.changed(either, log_start..uncertain.start).changed(ttl_ms, log_start..uncertain.end)
+    }
+
     /// The result of a change, in a log that has these offsets.
-    pub(super) fn changed(&self, ttl_ms: Option<u64>, log: std::ops::Range<u64>) -> Self {
+    fn changed(&self, ttl_ms: Option<u64>, log: Range<u64>) -> Self {
         let mut earlier = self.earlier.clone();
         if earlier.last().is_none_or(|last| last.end < log.end) {
             earlier.push(Period { end: log.end, ttl_ms: self.latest_ms });
@@ -73,6 +80,17 @@ mod tests {
         let ttls = PolicyTtls::default().changed(Some(5), 0..10);
         assert_eq!([9, 10].map(|offset| ttls.at(offset, Some(5))), [None, Some(5)]);
         assert_eq!([Some(1), Some(9), None].map(|current| ttls.at(10, current)), [Some(5), Some(9), None]);
+    }
+
+    #[test]
+    fn a_change_at_an_uncertain_offset_shortens_no_life() {
+        let before = PolicyTtls::default().changed(Some(5), 0..10);
+        for (ttl_ms, either) in [(Some(1), Some(5)), (Some(9), Some(9)), (None, None)] {
+            let ttls = before.changed_within(ttl_ms, 0, 20..30);
+            let found = [9, 10, 19, 20, 29, 30].map(|offset| ttls.at(offset, ttl_ms));
+            assert_eq!(found, [None, Some(5), Some(5), either, either, ttl_ms]);
+        }
+        assert_eq!(before.changed_within(Some(9), 0, 20..20), before.changed(Some(9), 0..20));
     }
 
     #[test]

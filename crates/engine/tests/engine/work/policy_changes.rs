@@ -15,15 +15,56 @@ fn table(entries: &[(&str, AmqpValue)]) -> BTreeMap<String, AmqpValue> {
 }
 
 fn declared(layout: Layout) -> Queue {
-    let (mut brokers, arguments) = (Brokers::new(layout), table(&[("x-queue-type", "quorum".into())]));
+    declared_on(Brokers::new(layout), &[])
+}
+
+/// The catalog's shard applies a view in the middle of a round, after its partitions have proposed.
+fn declared_beside_the_catalog(layout: Layout) -> Queue {
+    declared_on(Brokers::with(layout, |config| config.shards = 1), &[])
+}
+
+fn declared_on(mut brokers: Brokers, arguments: &[(&str, AmqpValue)]) -> Queue {
+    let arguments = table(&[&[("x-queue-type", "quorum".into())], arguments].concat());
     let queue = proto::AmqpQueue { name: "jobs".into(), durable: true, arguments, ..Default::default() };
     let topic = change(&mut brokers, Change::DeclareQueue(queue));
     Queue { brokers, topic, partition: 0, group: "", version: 1, members: 0 }
 }
 
-fn set_policy(q: &mut Queue, keys: &[(&str, AmqpValue)]) {
+fn policy(keys: &[(&str, AmqpValue)]) -> proto::ChangeAmqp {
     let policy = proto::AmqpPolicy { name: "p".into(), definition: table(keys), ..Default::default() };
-    change(&mut q.brokers, proto::ChangeAmqp { set_policy: Some(policy.into()), ..Default::default() });
+    proto::ChangeAmqp { set_policy: Some(policy.into()), ..Default::default() }
+}
+
+fn set_policy(q: &mut Queue, keys: &[(&str, AmqpValue)]) {
+    change(&mut q.brokers, policy(keys));
+}
+
+/// Unlike `set_policy`, it lets no time pass after the response.
+fn set_ttl(q: &mut Queue, client: &Client, ttl_ms: i64) {
+    q.brokers.ask::<_, proto::ChangeAmqpOk>(client, &policy(&[("message-ttl", ttl_ms.into())])).unwrap();
+}
+
+/// Restarts the catalog's leader until it is not the queue's, and returns both.
+fn separate_leader_and_controller(q: &mut Queue) -> (usize, usize) {
+    for _ in 0..10 {
+        let (leader, client) = (q.brokers.leader(("jobs", 0)), q.brokers.connect_to(0));
+        let controller = q.brokers.cluster.catalogs_leader(0, client.connection);
+        if controller != leader {
+            return (leader, controller);
+        }
+        q.brokers.kill(controller);
+        q.advance(3_000);
+        q.brokers.start(controller);
+    }
+    panic!("one node keeps leading both");
+}
+
+#[track_caller]
+fn assert_remaining(q: &mut Queue, expected: &[&str]) {
+    q.advance(2_000);
+    let mut worker = q.worker(10);
+    q.advance(2_000);
+    assert_eq!(values(&q.drain(&mut worker)), expected);
 }
 
 /// Creates a queue, and binds it to `amq.direct` with its name.
@@ -64,6 +105,56 @@ fn a_message_keeps_the_time_to_live_under_which_it_was_published() {
             q.advance(2_000);
             assert_eq!(values(&q.drain(&mut worker)), ["before any policy", "an hour", "an hour again"]);
         }
+    }
+}
+
+#[test]
+fn a_message_gets_the_time_to_live_of_a_policy_that_has_just_replaced_another() {
+    for layout in Layout::ALL {
+        let mut q = declared_beside_the_catalog(layout);
+        let admin = q.brokers.connect_to(0);
+        for (ttl_ms, value) in [(1, "expires"), (3_600_000, "first"), (0, "expires"), (3_600_000, "second")] {
+            set_ttl(&mut q, &admin, ttl_ms);
+            q.publish(&[value]);
+        }
+        q.fail_over();
+        assert_remaining(&mut q, &["first", "second"]);
+    }
+}
+
+#[test]
+fn a_message_keeps_its_time_to_live_while_a_longer_one_is_not_committed() {
+    let mut q = declared(Layout::Standalone);
+    set_policy(&mut q, &[("message-ttl", 1_000.into())]);
+    q.publish(&["expires"]);
+    let node = q.brokers.cluster.node(0);
+    node.hold_journal_of = Some(node.shard_with(q.topic, 0));
+    set_policy(&mut q, &[("message-ttl", 3_600_000.into())]);
+    assert_eq!(q.describe().ready, 1);
+    q.advance(1_000);
+    assert_eq!(q.describe().ready, 0);
+    q.brokers.cluster.node(0).release();
+    q.publish(&["stays"]);
+    assert_remaining(&mut q, &["stays"]);
+}
+
+#[test]
+fn a_leader_that_learns_late_of_a_longer_time_to_live_keeps_what_it_has_accepted_meanwhile() {
+    for is_restarted in [false, true] {
+        let mut q = declared_on(Brokers::new(Layout::Direct), &[("x-quorum-initial-group-size", 1.into())]);
+        set_policy(&mut q, &[("message-ttl", 1.into())]);
+        let (leader, controller) = separate_leader_and_controller(&mut q);
+        let (publisher, admin) = (q.brokers.connect_to(leader), q.brokers.connect_to(controller));
+        (0..3).filter(|node| *node != leader).for_each(|node| q.brokers.cluster.cut(leader, node));
+        q.advance(30_000);
+        set_ttl(&mut q, &admin, 3_600_000);
+        let request = proto::Publish { partitioning_version: 1, ..publish(q.topic, 0) };
+        q.brokers.request(&publisher, &request, encode(Codec::None, &[record("stays")])).unwrap();
+        is_restarted.then(|| q.brokers.kill(leader));
+        q.brokers.cluster.heal();
+        is_restarted.then(|| q.brokers.start(leader));
+        q.advance(10_000);
+        assert_remaining(&mut q, &["stays"]);
     }
 }
 

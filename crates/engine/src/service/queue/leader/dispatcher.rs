@@ -1,5 +1,7 @@
 //! One work group in one partition: its requests, and what happens to a message that fails.
 
+use std::sync::Arc;
+
 use lockgate_catalog::features::DURABLE_LEASES;
 use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::settings::Ordering;
@@ -42,6 +44,7 @@ use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
 use crate::service::queue::capacity::Usage;
+use crate::service::queue::policy_ttls::PolicyTtls;
 use crate::service::queue::state::{Death, Failure, RESTORED_FENCING_STEP, WorkChange};
 
 /// How much longer a Lease request waits while messages are being read from disk.
@@ -83,6 +86,8 @@ pub(super) struct Dispatcher {
     pub(super) survey: Survey,
     pub(super) descriptions: Descriptions,
     pub(super) held_head: HeldHead,
+    /// A copy of [`TtlChanges::unlogged`](super::ttl_changes::TtlChanges::unlogged), from the latest round.
+    pub(super) unlogged_ttls: Option<Arc<PolicyTtls>>,
     started: MonoTime,
 }
 
@@ -122,6 +127,7 @@ impl Dispatcher {
             survey: Survey::new(cx, ledger),
             descriptions: Descriptions::default(),
             held_head: HeldHead::default(),
+            unlogged_ttls: None,
             started: cx.now(),
         };
         this.backlog.isolation = Isolation::inherit(ledger);

@@ -136,6 +136,8 @@ impl WorkGroups {
     /// Does what is due and delivers what there is. The caller holds the leader lease.
     fn dispatch(&mut self, cx: &mut Leader<'_>) {
         self.follow_topic(cx);
+        self.ttl_changes.review(cx);
+        self.dispatchers.values_mut().for_each(|one| one.unlogged_ttls.clone_from(&self.ttl_changes.unlogged));
         let dispatchers = self.dispatchers.values_mut();
         let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
         let lifetime = self.lifetime.review(cx, &self.dispatchers);
@@ -230,7 +232,7 @@ impl Service for WorkGroups {
             self.is_runnable = true;
         } else if change.policy_ttls.is_some() {
             self.dispatchers.values_mut().for_each(|one| (one.head, one.held_head.expires) = (None, None));
-            self.ttl_changes.is_proposed = false;
+            self.ttl_changes.applied(index);
             self.is_runnable = true;
         } else if change.restarts {
             self.restarts.applied(cx.outbox, change.group);

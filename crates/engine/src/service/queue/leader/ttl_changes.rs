@@ -1,8 +1,10 @@
 //! Logs where a policy's time to live has changed, and finds the one of each message. See [`PolicyTtls`].
 
+use std::sync::Arc;
+
 use lockgate_catalog::features::POLICY_CHANGES;
 use lockgate_catalog::settings::Suspend;
-use lockgate_wire::MonoTime;
+use lockgate_wire::{LogIndex, MonoTime};
 
 use super::dispatcher::Dispatcher;
 use crate::service::Change;
@@ -15,39 +17,82 @@ const RECHECK_MS: u64 = 100;
 
 #[derive(Default)]
 pub(super) struct TtlChanges {
-    pub(super) is_proposed: bool,
-    propose_at: MonoTime,
+    /// What the log will have once it has the changes that this leader has seen.
+    pub(super) unlogged: Option<Arc<PolicyTtls>>,
+    proposal: Proposal,
+    /// The log's end when this leader last had a current view. Later messages may follow a change that it has not seen.
+    reviewed_end: u64,
+}
+
+/// The state of the entry for `unlogged`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Proposal {
+    #[default]
+    Due,
+    Rejected {
+        retry_at: MonoTime,
+    },
+    InFlight(LogIndex),
 }
 
 impl TtlChanges {
-    /// What the log should have instead.
-    fn unlogged(&self, cx: &Leader<'_>) -> Option<PolicyTtls> {
-        let ttls = PolicyTtls::of(cx.topic, cx.state.work.policy_ttls.as_ref()).filter(|_| !self.is_proposed)?;
-        let ttl_ms = cx.topic.policy_ttl_ms();
-        // Publishes in flight follow the new policy.
-        (ttls.latest_ms != ttl_ms).then(|| ttls.changed(ttl_ms, cx.log.start().0..cx.end()))
+    /// The periods so far, if the view has another time to live than their latest.
+    fn outdated(&self, cx: &Leader<'_>) -> Option<PolicyTtls> {
+        let known = PolicyTtls::of(cx.topic, self.unlogged.as_deref().or(cx.state.work.policy_ttls.as_ref()))?;
+        (known.latest_ms != cx.topic.policy_ttl_ms()).then(|| known.into_owned())
     }
 
-    pub(super) fn propose(&mut self, cx: &mut Leader<'_>) {
-        let Some(ttls) = self.unlogged(cx) else { return };
-        if !cx.env.may_delete() || !cx.env.has_features(POLICY_CHANGES) || cx.env.view.backups.is_restoring(cx.id.topic)
+    /// Notes the offset of a change. The log may have grown by the time that the change can be proposed.
+    pub(super) fn review(&mut self, cx: &Leader<'_>) {
+        if cx.topic.amqp.is_none()
+            || !cx.env.may_delete()
+            || !cx.env.has_features(POLICY_CHANGES)
+            || cx.env.view.backups.is_restoring(cx.id.topic)
         {
-            self.propose_at = cx.now().plus_ms(RECHECK_MS);
             return;
         }
-        let change = WorkChange { time_ms: cx.time, policy_ttls: Some(ttls), ..WorkChange::default() };
-        self.is_proposed = cx.propose(Change::Work(change)).is_ok();
-        self.propose_at = cx.now().plus_ms(PROPOSE_AGAIN_MS);
+        let reviewed_end = std::mem::replace(&mut self.reviewed_end, cx.end());
+        if let Some(ttls) = self.outdated(cx) {
+            // Restored messages precede every change.
+            let restored_end = cx.state.archive.loaded.and_then(|loaded| loaded.end).unwrap_or(0);
+            // Publishes in flight follow the new policy.
+            let uncertain = reviewed_end.max(restored_end).min(cx.end())..cx.end();
+            self.unlogged = Some(ttls.changed_within(cx.topic.policy_ttl_ms(), cx.log.start().0, uncertain).into());
+            self.proposal = Proposal::Due;
+        }
+    }
+
+    /// A change does not wait for the entry of an earlier one, so that it precedes the publishes that follow it.
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>) {
+        self.review(cx);
+        let Some(ttls) = self.unlogged.as_deref().filter(|_| !matches!(self.proposal, Proposal::InFlight(_))) else {
+            return;
+        };
+        let change = WorkChange { time_ms: cx.time, policy_ttls: Some(ttls.clone()), ..WorkChange::default() };
+        let rejected = Proposal::Rejected { retry_at: cx.now().plus_ms(PROPOSE_AGAIN_MS) };
+        self.proposal = cx.propose(Change::Work(change)).map_or(rejected, Proposal::InFlight);
+    }
+
+    pub(super) fn applied(&mut self, index: LogIndex) {
+        if self.proposal == Proposal::InFlight(index) {
+            self.unlogged = None;
+        }
     }
 
     pub(super) fn deadline(&self, cx: &Leader<'_>) -> Option<MonoTime> {
-        self.unlogged(cx).map(|_| self.propose_at)
+        let propose_at = self.unlogged.as_ref().and(match self.proposal {
+            Proposal::Due => Some(cx.now()),
+            Proposal::Rejected { retry_at } => Some(retry_at),
+            Proposal::InFlight(_) => None,
+        });
+        propose_at.or_else(|| self.outdated(cx).map(|_| cx.now().plus_ms(RECHECK_MS)))
     }
 }
 
 /// The time to live that the queue's settings give to a message.
 pub(super) fn ttl_ms(cx: &Leader<'_>, group: &Dispatcher, offset: u64) -> Option<u64> {
-    let Some(ttls) = PolicyTtls::of(cx.topic, cx.state.work.policy_ttls.as_ref()) else {
+    let known = group.unlogged_ttls.as_deref().or(cx.state.work.policy_ttls.as_ref());
+    let Some(ttls) = PolicyTtls::of(cx.topic, known) else {
         return group.config.message_ttl_ms;
     };
     if group.config.suspend == Suspend::All
