@@ -20,7 +20,7 @@ pub(super) struct TtlChanges {
     /// What the log will have once it has the changes that this leader has seen.
     pub(super) unlogged: Option<Arc<PolicyTtls>>,
     proposal: Proposal,
-    /// The log's end when this leader last had a current view. Later messages may follow a change that it has not seen.
+    /// The log's end when this leader last had every confirmed change. Later messages may follow one that it has not seen.
     reviewed_end: u64,
 }
 
@@ -51,18 +51,20 @@ impl TtlChanges {
         {
             return;
         }
-        let reviewed_end = std::mem::replace(&mut self.reviewed_end, cx.end());
         if let Some(ttls) = self.outdated(cx) {
             // Restored messages precede every change.
             let restored_end = cx.state.archive.loaded.and_then(|loaded| loaded.end).unwrap_or(0);
             // Publishes in flight follow the new policy.
-            let uncertain = reviewed_end.max(restored_end).min(cx.end())..cx.end();
+            let uncertain = self.reviewed_end.max(restored_end).min(cx.end())..cx.end();
             self.unlogged = Some(ttls.changed_within(cx.topic.policy_ttl_ms(), cx.log.start().0, uncertain).into());
             self.proposal = Proposal::Due;
         }
+        if cx.now() < cx.env.routing_lease_end() {
+            self.reviewed_end = cx.end();
+        }
     }
 
-    /// A change does not wait for the entry of an earlier one, so that it precedes the publishes that follow it.
+    /// A change does not wait for the entry of an earlier one, since the next leader would not know its offset.
     pub(super) fn propose(&mut self, cx: &mut Leader<'_>) {
         self.review(cx);
         let Some(ttls) = self.unlogged.as_deref().filter(|_| !matches!(self.proposal, Proposal::InFlight(_))) else {
