@@ -24,7 +24,7 @@ use super::drop_head::drop_head;
 use super::expansion::Expansion;
 use super::fencing::Fencing;
 use super::hold::HeldHead;
-use super::horizon::Horizon;
+use super::horizon::{self, Horizon};
 use super::isolation::Isolation;
 use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
 use super::member::Overdue;
@@ -502,7 +502,7 @@ impl Dispatcher {
         let purge = purges::run(self, cx);
         let overflow = drop_head(self, cx);
         let (has_members, is_ranking) = (self.members.len() + self.sharers.len() > 0, self.is_ranking(cx));
-        let next = self.next_position().filter(|_| !is_ranking);
+        let next = horizon::next_position(self).filter(|_| !is_ranking);
         let horizon = self.horizon.run(&mut self.changes, has_members, next, cx.now());
         if has_members && cx.env.has_features(DURABLE_LEASES) {
             self.fencing.reserve(&mut self.changes);
@@ -592,15 +592,5 @@ impl Dispatcher {
 
     pub(super) fn head(&self) -> Option<Head> {
         self.head.filter(|head| self.backlog.ready.first() == Some(head.offset))
-    }
-
-    /// The priority and the offset that the horizon has to stay ahead of.
-    fn next_position(&self) -> Option<(u8, u64)> {
-        let Backlog { ready, indexed, .. } = &self.backlog;
-        if self.indexes_all() {
-            ready.first().map(|offset| (ready.priority(offset), offset))
-        } else {
-            Some((0, *indexed))
-        }
     }
 }

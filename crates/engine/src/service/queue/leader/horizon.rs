@@ -6,7 +6,9 @@
 
 use lockgate_wire::MonoTime;
 
+use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
+use super::dispatcher::Dispatcher;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Ledger, WorkChange};
 
@@ -94,4 +96,10 @@ impl Horizon {
             }
         }
     }
+}
+
+/// The priority and the offset that the horizon has to stay ahead of.
+pub(super) fn next_position(group: &Dispatcher) -> Option<(u8, u64)> {
+    let Backlog { ready, indexed, .. } = &group.backlog;
+    if group.indexes_all() { ready.first().map(|offset| (ready.priority(offset), offset)) } else { Some((0, *indexed)) }
 }
