@@ -106,20 +106,22 @@ impl Metadata {
         }
         let had_replica = !has_no_replica(raft);
         // If it cannot start now, the leader will try again.
-        if node == own && controller.replica() < replica && self.start_replica(cx, replica) && had_replica {
+        if node == own && controller.replica() < replica && self.start_replica(cx, cx.view, replica) && had_replica {
             cx.outbox.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
         }
     }
 
     /// Starts an empty replica in place of any that this node has. Returns false while that one's files are being written.
-    pub(super) fn start_replica(&mut self, cx: &mut Context<'_>, replica: ReplicaId) -> bool {
+    ///
+    /// `view` names the founders. The node's own is empty just after a start.
+    pub(super) fn start_replica(&mut self, cx: &mut Context<'_>, view: &ClusterView, replica: ReplicaId) -> bool {
         if !self.controller.begin_anew(cx.outbox, cx.raft, replica) {
             return false;
         }
         self.is_outside_quorum = false;
         self.follower.pause();
         cx.raft.host.remove(METADATA_GROUP);
-        if let Err(error) = join(cx.env, cx.raft, cx.view, replica) {
+        if let Err(error) = join(cx.env, cx.raft, view, replica) {
             cx.outbox.log(Level::Error, format!("cannot start the catalog replica: {error}"));
         }
         true

@@ -148,9 +148,9 @@ impl Metadata {
             return;
         }
         let Copy { catalog, term } = self.follower.copy().clone();
-        let (own, index) = (cx.env.node.node, catalog.applied());
-        let replica = catalog.view().catalog_replica(own);
-        if self.controller.replica() < replica && self.start_replica(cx, replica) {
+        let (own, index, view) = (cx.env.node.node, catalog.applied(), catalog.view());
+        let replica = view.catalog_replica(own);
+        if self.controller.replica() < replica && self.start_replica(cx, &view, replica) {
             // No leader's message makes the journal record it. A restart would take its checkpoint alone for a lost log.
             cx.raft.advance_groups(cx.outbox);
             cx.raft.host.retag(METADATA_GROUP, Bytes::new(), &mut cx.raft.journals);

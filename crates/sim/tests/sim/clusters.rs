@@ -128,7 +128,7 @@ fn seeds_with_kafka_transactions_pass() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 49] = [
+const REGRESSIONS: [(u64, &str); 50] = [
     (179_879_573_348, "the time to heal ignored that a lost disk made every quorum depend on a slow device"),
     (179_879_573_368, "the workload waited for the topics of a restore that had already ended"),
     (179_878_161_593, "the check of reported leaders required a lease, although the last follower's disk was slow"),
@@ -190,6 +190,7 @@ const REGRESSIONS: [(u64, &str); 49] = [
         "a worker ended when its own late subscription through another gateway replaced the current one",
     ),
     (1_798_553_600_996, "an expired member that rejoined before its removal was committed got its old partitions"),
+    (64_466_831_644, "a restart just after a catalog recovery founded the new group without voters"),
 ];
 
 #[test]
