@@ -40,12 +40,16 @@ def starts_rejecting_with_a_lower_limit(difference):
     return definition.get("overflow", "").startswith("reject") and has_limit and is_trim
 
 
-def gets_ahead_of_an_expired_message(difference):
-    last = difference.history[-1].method
-    if difference.signature != "Basic.Get: response.message_count":
+def drops_an_expired_message_at_another_time(difference):
+    if difference.signature not in ("Basic.Get: response.message_count", "Policy: queue.ready"):
         return False
-    policies = [step.method for step in difference.history if isinstance(step.method, Policy)]
-    return any(one.queue == last.queue and one.definition.get("message-ttl") == 0 for one in policies)
+    queue, ttl, expired = difference.history[-1].method.queue, None, 0
+    for method in (step.method for step in difference.history):
+        if isinstance(method, Policy) and method.queue == queue:
+            ttl = method.definition.get("message-ttl")
+        expired += isinstance(method, Basic.Publish) and method.routing_key == queue and ttl == 0
+    ours, theirs = difference.values
+    return expired > 0 and abs(ours - theirs) <= expired
 
 
 # The intended differences, which docs/reference/amqp.md must list.
@@ -53,7 +57,7 @@ INTENDED = (
     requeues_into_limited_queue,
     commits_after_deletion,
     starts_rejecting_with_a_lower_limit,
-    gets_ahead_of_an_expired_message,
+    drops_an_expired_message_at_another_time,
 )
 
 

@@ -31,6 +31,8 @@ class Difference:
     detail: str
     seed: int
     history: tuple
+    # Lockgate's and RabbitMQ's, if they differ in a field.
+    values: tuple = ()
 
 
 def describe(received):
@@ -223,9 +225,8 @@ def replay(endpoint, seed, generator, recorded, api=None, lockgate=None):
                     if path.endswith((".method", ".reply_code")):
                         signature += f" is {ours}, not {theirs}"
                     detail = f"{path}: Lockgate {ours!r}, RabbitMQ {theirs!r}\n  RabbitMQ: {expected}"
-                    yield Difference(
-                        signature, f"{detail}\n  Lockgate: {session.replies} {session.texts}", seed, (*history,)
-                    )
+                    detail += f"\n  Lockgate: {session.replies} {session.texts}"
+                    yield Difference(signature, detail, seed, (*history,), (ours, theirs))
                 if not all(map(HARMLESS.search, paths)):
                     break
             session.clean_up(generator.exchanges)
