@@ -18,6 +18,7 @@ mod queue;
 mod route;
 mod rules;
 mod stored;
+mod ttl_history;
 
 pub use self::applied::AppliedPolicies;
 pub use self::arguments::{queue_settings, quorum_defaults};
@@ -30,10 +31,11 @@ pub use self::permissions::{Permissions, authorize_publish, exchange_resource};
 pub use self::policy::{
     DECLARATIONS, DEFAULT_QUEUE_TYPE, METADATA_KEYS, METADATA_POLICY, Policies, Policy, check_policy, policy_features,
 };
-pub use self::queue::{FirstTtl, QueueDeclaration, find_queue, topic_name};
+pub use self::queue::{QueueDeclaration, find_queue, topic_name};
 pub use self::route::{Envelope, Route, check_publish, route};
 pub use self::rules::DelayedRetry;
 pub use self::stored::{StoredDefinitions, restore_commands};
+pub use self::ttl_history::{TtlHistory, longer_ttl};
 
 #[cfg(test)]
 mod tests;

@@ -69,7 +69,7 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     let mut work_groups = backup.topics().flat_map(|topic| topic.work_groups.values());
     let of_access = principals.chain(roles).fold(0_u64, |all, features| all | features);
     let has_new_keys = backup.amqp.policies.features() & POLICY_CHANGES != 0;
-    let has_ttl_changes = backup.topics().any(|topic| topic.amqp.as_ref().is_some_and(|one| one.first_ttl.is_some()));
+    let has_ttl_changes = backup.topics().any(|topic| topic.amqp.as_ref().is_some_and(|one| one.ttl_history.is_some()));
     let suspends = backup.topics().any(|topic| topic.own_config().own_settings().contains_key("suspend"));
     let needed = if suspends || of_access & QUEUE_MIGRATION != 0 {
         QUEUE_MIGRATION

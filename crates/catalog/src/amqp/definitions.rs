@@ -251,7 +251,7 @@ pub(super) fn stored_bytes(definition: &impl Message) -> usize {
 
 /// Without the part that changes later.
 fn declared_bytes(declaration: &QueueDeclaration) -> usize {
-    stored_bytes(&QueueDeclaration { first_ttl: None, ..declaration.clone() })
+    stored_bytes(&QueueDeclaration { ttl_history: None, ..declaration.clone() })
 }
 
 /// The values whose keys start with a prefix.

@@ -7,6 +7,7 @@ use lockgate_wire::proto::{AmqpConnection, AmqpQueue};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use super::ttl_history::TtlHistory;
 use crate::{ClusterView, TopicKind, TopicView};
 
 /// How much of an AMQP name a derived topic name keeps, so that grants by prefix cover it.
@@ -26,23 +27,15 @@ pub struct QueueDeclaration {
     pub owner: Option<AmqpConnection>,
     /// Set once its policies have changed their time to live. Needs the feature "policy changes".
     #[prost(message, optional, tag = "3")]
-    pub first_ttl: Option<FirstTtl>,
+    pub ttl_history: Option<TtlHistory>,
 }
 
 impl Eq for QueueDeclaration {}
 
-/// The time to live that a queue's policies gave to its first messages. Its partitions log the later ones.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct FirstTtl {
-    /// `None`: they gave none.
-    #[prost(uint64, optional, tag = "1")]
-    pub ms: Option<u64>,
-}
-
 impl QueueDeclaration {
     /// That of a new queue.
     pub fn new(queue: AmqpQueue, owner: Option<AmqpConnection>) -> Self {
-        Self { queue, owner, first_ttl: None }
+        Self { queue, owner, ttl_history: None }
     }
 }
 

@@ -7,7 +7,8 @@ use lockgate_wire::queue::MAX_DELAY_MS;
 use super::applied::limit;
 use super::arguments::queue_type;
 use super::keys::QueueType;
-use super::queue::{FirstTtl, QueueDeclaration};
+use super::queue::QueueDeclaration;
+use super::ttl_history::TtlHistory;
 use crate::TopicView;
 use crate::settings::ReadyOverflow;
 
@@ -76,9 +77,9 @@ impl TopicView {
     }
 
     /// Its declaration for the time after its policies have changed their time to live.
-    pub fn declaration_with_first_ttl(&self) -> Option<QueueDeclaration> {
+    pub fn declaration_after_ttl_change(&self) -> Option<QueueDeclaration> {
         let declaration = self.amqp.as_deref()?;
-        let first_ttl = declaration.first_ttl.or(Some(FirstTtl { ms: self.policy_ttl_ms() }));
-        Some(QueueDeclaration { first_ttl, ..declaration.clone() })
+        let ttl_history = Some(TtlHistory::after_change(declaration.ttl_history, self.policy_ttl_ms()));
+        Some(QueueDeclaration { ttl_history, ..declaration.clone() })
     }
 }

@@ -49,7 +49,7 @@ impl Catalog {
                 && spares_messages
                 && former.policy_ttl_ms() != topic.policy_ttl_ms()
             {
-                topic.amqp = former.declaration_with_first_ttl().map(Arc::new);
+                topic.amqp = former.declaration_after_ttl_change().map(Arc::new);
             }
             self.view.put_topic(TopicView { version: self.applied.0, ..topic });
         }

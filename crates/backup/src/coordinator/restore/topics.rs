@@ -80,10 +80,13 @@ pub(in crate::coordinator) fn creation(
 fn declaration(port: &Port, topic: &TopicView) -> Option<QueueDeclaration> {
     let world = port.world.borrow();
     let is_single = world.view.backups.restore.as_ref().is_some_and(|restore| !restore.topic.is_empty());
-    if is_single && (world.view.nodes.len() <= 1 || world.view.has_features(POLICY_CHANGES)) {
-        return topic.declaration_with_first_ttl();
+    let backed_up = topic.amqp.as_deref()?;
+    let changes_ttl = is_single && (world.view.nodes.len() <= 1 || world.view.has_features(POLICY_CHANGES));
+    let mut declaration = if changes_ttl { topic.declaration_after_ttl_change()? } else { backed_up.clone() };
+    if let Some(history) = &mut declaration.ttl_history {
+        history.changes_in_backup = backed_up.ttl_history.map_or(0, |history| history.changes);
     }
-    topic.amqp.as_deref().cloned()
+    Some(declaration)
 }
 
 /// Creates a topic's copy, or records why it is left out. Its data is `stale_ms` older than the point.

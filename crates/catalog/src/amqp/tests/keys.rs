@@ -83,15 +83,18 @@ fn a_delayed_retry_combines_arguments_and_both_policies() {
 }
 
 #[test]
-fn a_queue_remembers_the_time_to_live_before_its_first_change() {
+fn a_queue_remembers_its_first_time_to_live_and_the_longest_replaced_one() {
     let mut broker = Broker::new(1);
     let with_ttl = |ms: i64| policy_with(false, table([("message-ttl", ms.into())]));
     broker.send(OWN, with_ttl(9)).unwrap();
     broker.all([declare("q")]);
-    assert_eq!(found(&broker).amqp.unwrap().first_ttl, None);
-    for ms in [5, 7] {
+    assert_eq!(found(&broker).amqp.unwrap().ttl_history, None);
+    for (changes, (ms, missed_ms)) in (1..).zip([(5, 0), (7, 5), (2, 7), (3, 7)]) {
         broker.send(OWN, with_ttl(ms)).unwrap();
-        assert_eq!(found(&broker).amqp.unwrap().first_ttl, Some(FirstTtl { ms: Some(9) }));
+        let history = found(&broker).amqp.unwrap().ttl_history.unwrap();
+        assert_eq!((history.first_ms, history.changes), (Some(9), changes));
+        let missed = [0, changes - 1, changes, changes + 1].map(|seen| history.longest_missed_ms(seen));
+        assert_eq!(missed, [missed_ms, 0, 0, missed_ms].map(Some));
     }
     broker.all([Change::DeleteQueue(queue("q"))]);
 }

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use lockgate_catalog::amqp::{TtlHistory, longer_ttl};
 use lockgate_catalog::view::TopicView;
 use prost::Message;
 
@@ -29,26 +30,56 @@ pub(crate) struct PolicyTtls {
     earlier: Vec<Period>,
     /// For the messages after those.
     #[prost(uint64, optional, tag = "2")]
-    pub(super) latest_ms: Option<u64>,
+    latest_ms: Option<u64>,
+    /// How many changes the catalog had counted when it had that value.
+    #[prost(uint64, tag = "3")]
+    changes: u64,
+}
+
+/// What a view has that the periods lack.
+#[derive(Clone, Copy)]
+pub(super) struct TtlUpdate {
+    current_ms: Option<u64>,
+    /// The longest value that may have applied since the periods' latest one began.
+    longest_ms: Option<u64>,
+    changes: u64,
+    /// All of its changes are later than any restored message. A backup can have one that its log lacked.
+    pub(super) follows_backup: bool,
 }
 
 impl PolicyTtls {
     /// `None`: the current policy applies to all messages.
     pub(super) fn of<'a>(topic: &TopicView, logged: Option<&'a Self>) -> Option<Cow<'a, Self>> {
-        let first = topic.amqp.as_ref()?.first_ttl;
-        logged.map(Cow::Borrowed).or_else(|| Some(Cow::Owned(Self { earlier: Vec::new(), latest_ms: first?.ms })))
+        let history = topic.amqp.as_ref()?.ttl_history;
+        logged.map(Cow::Borrowed).or_else(|| Some(Cow::Owned(Self { latest_ms: history?.first_ms, ..Self::default() })))
     }
 
-    /// A message's time to live. Until a change to `current_ms` is logged, it may be on either side of that change.
-    pub(super) fn at(&self, offset: u64, current_ms: Option<u64>) -> Option<u64> {
+    /// `None`: the periods include the view's last change.
+    pub(super) fn update_from(&self, topic: &TopicView) -> Option<TtlUpdate> {
+        self.update(topic.policy_ttl_ms(), topic.amqp.as_ref().and_then(|queue| queue.ttl_history))
+    }
+
+    fn update(&self, current_ms: Option<u64>, history: Option<TtlHistory>) -> Option<TtlUpdate> {
+        let changes = history.map_or(0, |history| history.changes);
+        let missed_ms = history.map_or(Some(0), |history| history.longest_missed_ms(self.changes));
+        ((current_ms, changes) != (self.latest_ms, self.changes)).then(|| TtlUpdate {
+            current_ms,
+            longest_ms: longer_ttl(longer_ttl(self.latest_ms, missed_ms), current_ms),
+            changes,
+            follows_backup: history.is_none_or(|history| history.changes_in_backup <= self.changes),
+        })
+    }
+
+    /// A message's time to live. Until an update is logged, the message may be on either side of its changes.
+    pub(super) fn at(&self, offset: u64, update: Option<TtlUpdate>) -> Option<u64> {
         let period = self.earlier.get(self.earlier.partition_point(|period| period.end <= offset));
-        period.map_or_else(|| longer(self.latest_ms, current_ms), |period| period.ttl_ms)
+        period.map_or_else(|| update.map_or(self.latest_ms, |update| update.longest_ms), |period| period.ttl_ms)
     }
 
-    /// The result of a change that happened somewhere among the `uncertain` messages. Those get the longer value.
-    pub(super) fn changed_within(&self, ttl_ms: Option<u64>, log_start: u64, uncertain: Range<u64>) -> Self {
-        let either = longer(self.latest_ms, ttl_ms);
-        self.changed(either, log_start..uncertain.start).changed(ttl_ms, log_start..uncertain.end)
+    /// The result of changes that happened somewhere among the `uncertain` messages. Those get the longest value.
+    pub(super) fn changed_within(&self, update: TtlUpdate, log_start: u64, uncertain: Range<u64>) -> Self {
+        let in_doubt = self.changed(update.longest_ms, log_start..uncertain.start);
+        Self { changes: update.changes, ..in_doubt.changed(update.current_ms, log_start..uncertain.end) }
     }
 
     /// The result of a change, in a log that has these offsets.
@@ -60,37 +91,44 @@ impl PolicyTtls {
         earlier.retain(|period| period.end > log.start);
         if earlier.len() > MAX_PERIODS {
             let oldest = earlier.remove(0);
-            earlier[0].ttl_ms = longer(oldest.ttl_ms, earlier[0].ttl_ms);
+            earlier[0].ttl_ms = longer_ttl(oldest.ttl_ms, earlier[0].ttl_ms);
         }
-        Self { earlier, latest_ms: ttl_ms }
+        Self { earlier, latest_ms: ttl_ms, changes: self.changes }
     }
-}
-
-/// `None` is unlimited.
-fn longer(one: Option<u64>, other: Option<u64>) -> Option<u64> {
-    one.zip(other).map(|(one, other)| one.max(other))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const UPDATE: TtlUpdate = TtlUpdate { current_ms: Some(1), longest_ms: Some(9), changes: 2, follows_backup: true };
+
     #[test]
     fn a_change_that_is_not_logged_yet_shortens_no_life() {
         let ttls = PolicyTtls::default().changed(Some(5), 0..10);
-        assert_eq!([9, 10].map(|offset| ttls.at(offset, Some(5))), [None, Some(5)]);
-        assert_eq!([Some(1), Some(9), None].map(|current| ttls.at(10, current)), [Some(5), Some(9), None]);
+        assert_eq!([9, 10].map(|offset| ttls.at(offset, None)), [None, Some(5)]);
+        assert_eq!([9, 10].map(|offset| ttls.at(offset, Some(UPDATE))), [None, Some(9)]);
     }
 
     #[test]
     fn a_change_at_an_uncertain_offset_shortens_no_life() {
         let before = PolicyTtls::default().changed(Some(5), 0..10);
-        for (ttl_ms, either) in [(Some(1), Some(5)), (Some(9), Some(9)), (None, None)] {
-            let ttls = before.changed_within(ttl_ms, 0, 20..30);
-            let found = [9, 10, 19, 20, 29, 30].map(|offset| ttls.at(offset, ttl_ms));
-            assert_eq!(found, [None, Some(5), Some(5), either, either, ttl_ms]);
-        }
-        assert_eq!(before.changed_within(Some(9), 0, 20..20), before.changed(Some(9), 0..20));
+        let ttls = before.changed_within(UPDATE, 0, 20..30);
+        let found = [9, 10, 19, 20, 29, 30].map(|offset| ttls.at(offset, None));
+        assert_eq!(found, [None, Some(5), Some(5), Some(9), Some(9), Some(1)]);
+        let certain = PolicyTtls { changes: 2, ..before.changed(Some(1), 0..20) };
+        assert_eq!(before.changed_within(UPDATE, 0, 20..20), certain);
+    }
+
+    #[test]
+    fn a_restored_message_may_follow_a_change_that_only_the_catalog_of_its_backup_had() {
+        let mut history = TtlHistory::default();
+        (history.changes, history.changes_in_backup) = (2, 1);
+        let follows_backup = |changes| {
+            let logged = PolicyTtls { latest_ms: Some(1), changes, ..PolicyTtls::default() };
+            logged.update(Some(9), Some(history)).unwrap().follows_backup
+        };
+        assert_eq!([0, 1].map(follows_backup), [false, true]);
     }
 
     #[test]
@@ -99,8 +137,8 @@ mod tests {
         let ttls = (1..1_000).fold(PolicyTtls::default(), |ttls, end| ttls.changed(ttl_ms(end), 0..end));
         assert_eq!(ttls.earlier.len(), MAX_PERIODS);
         for offset in 0..1_000 {
-            let found = ttls.at(offset, ttls.latest_ms);
-            assert_eq!(if offset < 800 { longer(found, ttl_ms(offset)) } else { ttl_ms(offset) }, found);
+            let found = ttls.at(offset, None);
+            assert_eq!(if offset < 800 { longer_ttl(found, ttl_ms(offset)) } else { ttl_ms(offset) }, found);
         }
         assert_eq!(ttls.changed(None, 999..1_000).earlier.len(), 1);
     }

@@ -5,6 +5,7 @@ use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::queue::{header, is_overflow};
 
 use super::*;
+use crate::backup::with_store;
 
 fn change(brokers: &mut Brokers, request: impl Into<proto::ChangeAmqp>) -> u64 {
     brokers.manage::<proto::ChangeAmqp, proto::ChangeAmqpOk>(&request.into()).unwrap().topic_id
@@ -140,7 +141,9 @@ fn a_message_keeps_its_time_to_live_while_a_longer_one_is_not_committed() {
 
 #[test]
 fn a_leader_that_learns_late_of_a_longer_time_to_live_keeps_what_it_has_accepted_meanwhile() {
-    for is_restarted in [false, true] {
+    // The longer value may already have been replaced, even by the one that the leader knows.
+    let later_ttls: [&[i64]; 3] = [&[], &[1], &[5, 2]];
+    for (is_restarted, later_ttls) in later_ttls.into_iter().flat_map(|ttls| [(false, ttls), (true, ttls)]) {
         let mut q = declared_on(Brokers::new(Layout::Direct), &[("x-quorum-initial-group-size", 1.into())]);
         set_policy(&mut q, &[("message-ttl", 1.into())]);
         let (leader, controller) = separate_leader_and_controller(&mut q);
@@ -150,11 +153,40 @@ fn a_leader_that_learns_late_of_a_longer_time_to_live_keeps_what_it_has_accepted
         set_ttl(&mut q, &admin, 3_600_000);
         let request = proto::Publish { partitioning_version: 1, ..publish(q.topic, 0) };
         q.brokers.request(&publisher, &request, encode(Codec::None, &[record("stays")])).unwrap();
+        later_ttls.iter().for_each(|ttl_ms| set_ttl(&mut q, &admin, *ttl_ms));
         is_restarted.then(|| q.brokers.kill(leader));
         q.brokers.cluster.heal();
         is_restarted.then(|| q.brokers.start(leader));
         q.advance(10_000);
+        if !later_ttls.is_empty() {
+            q.publish(&["expires"]);
+        }
         assert_remaining(&mut q, &["stays"]);
+    }
+}
+
+#[test]
+fn a_restored_message_keeps_its_time_to_live() {
+    for is_single in [false, true] {
+        let mut q = declared_on(with_store(Layout::Standalone), &[]);
+        for (ttl_ms, value) in [(3_600_000_i64, "an hour"), (60_000, "a minute")] {
+            set_policy(&mut q, &[("message-ttl", ttl_ms.into())]);
+            q.publish(&[value]);
+        }
+        let point = q.brokers.back_up();
+        if is_single {
+            set_policy(&mut q, &[("message-ttl", 7_200_000.into())]);
+            q.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name: "jobs".into() }).unwrap();
+            q.brokers.restore_topic("jobs", "jobs").unwrap();
+        } else {
+            q.brokers = q.brokers.successor(Layout::Standalone);
+            q.brokers.restore_point(&point);
+        }
+        q.topic = q.brokers.topology("jobs").topic_id;
+        q.brokers.release_holds();
+        q.publish(&["new"]);
+        q.advance(70_000);
+        assert_remaining(&mut q, if is_single { &["an hour", "new"] } else { &["an hour"] });
     }
 }
 

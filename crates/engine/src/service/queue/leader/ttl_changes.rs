@@ -9,7 +9,7 @@ use lockgate_wire::{LogIndex, MonoTime};
 use super::dispatcher::Dispatcher;
 use crate::service::Change;
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
-use crate::service::queue::policy_ttls::PolicyTtls;
+use crate::service::queue::policy_ttls::{PolicyTtls, TtlUpdate};
 use crate::service::queue::state::WorkChange;
 
 /// How often a leader checks whether its view is current, while that differs from the log.
@@ -36,10 +36,10 @@ enum Proposal {
 }
 
 impl TtlChanges {
-    /// The periods so far, if the view has another time to live than their latest.
-    fn outdated(&self, cx: &Leader<'_>) -> Option<PolicyTtls> {
+    /// The periods so far, if the view has a change that they lack.
+    fn outdated(&self, cx: &Leader<'_>) -> Option<(PolicyTtls, TtlUpdate)> {
         let known = PolicyTtls::of(cx.topic, self.unlogged.as_deref().or(cx.state.work.policy_ttls.as_ref()))?;
-        (known.latest_ms != cx.topic.policy_ttl_ms()).then(|| known.into_owned())
+        known.update_from(cx.topic).map(|update| (known.into_owned(), update))
     }
 
     /// Notes the offset of a change. The log may have grown by the time that the change can be proposed.
@@ -51,12 +51,12 @@ impl TtlChanges {
         {
             return;
         }
-        if let Some(ttls) = self.outdated(cx) {
-            // Restored messages precede every change.
-            let restored_end = cx.state.archive.loaded.and_then(|loaded| loaded.end).unwrap_or(0);
+        if let Some((ttls, update)) = self.outdated(cx) {
+            let restored = cx.state.archive.loaded.filter(|_| update.follows_backup);
+            let restored_end = restored.and_then(|loaded| loaded.end).unwrap_or(0);
             // Publishes in flight follow the new policy.
             let uncertain = self.reviewed_end.max(restored_end).min(cx.end())..cx.end();
-            self.unlogged = Some(ttls.changed_within(cx.topic.policy_ttl_ms(), cx.log.start().0, uncertain).into());
+            self.unlogged = Some(ttls.changed_within(update, cx.log.start().0, uncertain).into());
             self.proposal = Proposal::Due;
         }
         if cx.now() < cx.env.routing_lease_end() {
@@ -87,7 +87,8 @@ impl TtlChanges {
             Proposal::Rejected { retry_at } => Some(retry_at),
             Proposal::InFlight(_) => None,
         });
-        propose_at.or_else(|| self.outdated(cx).map(|_| cx.now().plus_ms(RECHECK_MS)))
+        let awaits_review = || cx.env.has_features(POLICY_CHANGES) && self.outdated(cx).is_some();
+        propose_at.or_else(|| awaits_review().then(|| cx.now().plus_ms(RECHECK_MS)))
     }
 }
 
@@ -102,5 +103,5 @@ pub(super) fn ttl_ms(cx: &Leader<'_>, group: &Dispatcher, offset: u64) -> Option
     {
         return group.config.message_ttl_ms;
     }
-    ttls.at(offset, cx.topic.policy_ttl_ms()).into_iter().chain(cx.topic.own_config().message_ttl_ms).min()
+    ttls.at(offset, ttls.update_from(cx.topic)).into_iter().chain(cx.topic.own_config().message_ttl_ms).min()
 }
