@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 57] = [
+const REQUIRED_FAULTS: [&str; 58] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -45,6 +45,7 @@ const REQUIRED_FAULTS: [&str; 57] = [
     "auto-ack gets",
     "policy changes",
     "backlogs before a policy",
+    "messages between short policies",
     "drops by overflow",
     "bounded caches",
     "checked group offsets",

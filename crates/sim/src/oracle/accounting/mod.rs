@@ -4,6 +4,7 @@
 //! Each client uses a few queues in turn, and has one *sink* for their dead letters. After the faults it drains them all.
 
 mod consumer;
+mod lifetimes;
 mod mirrors;
 mod native;
 mod operator;
@@ -39,6 +40,8 @@ use crate::time::{MS, SECOND, Time};
 const STREAM: u64 = 0x6163_636f_0cf1_07f1;
 const POLICY_STREAM: u64 = 0x706f_6c69_6379_0001;
 const MIRROR_STREAM: u64 = 0x6d69_7272_6f72_0001;
+/// Like `STREAM`, it leaves out the regression seeds that predate it.
+const LIFETIME_STREAM: u64 = 0x6c69_6665_0000_025e;
 const ACCOUNTING_PER_MILLE: u64 = 330;
 const CLIENTS: ClientNo = 2;
 const QUEUES_PER_CLIENT: usize = 4;
@@ -92,6 +95,10 @@ pub fn accounting_oracles(seed: u64, first: ClientNo, scope: AccountingScope) ->
     }
     let rng = Rng::new(seed ^ MIRROR_STREAM);
     oracles.push(Program::start(next + 3, Protocol::Amqp, SETTLING_ALLOWANCE, |host| mirrors::run(host, rng)));
+    let mut rng = Rng::new(seed ^ LIFETIME_STREAM);
+    if rng.coin() {
+        oracles.push(Program::start(next + 4, Protocol::Amqp, SETTLING_ALLOWANCE, |host| lifetimes::run(host, rng)));
+    }
     oracles
 }
 
