@@ -129,7 +129,9 @@ def test_journal_at_its_limit(deploy: Deploy, nodes: int, faulty: int) -> None:
         if (nodes, faulty) == MINORITY:
             expect_accepted(brokers[-1], LARGE, 16 * LARGE_COUNT)
         else:
-            expect_rejected(brokers[-1], "journal.max_bytes", LARGE, 4 * LARGE_COUNT)
+            # A leader that is given up hands over, and its successor's first entry may find no majority with space.
+            cause = "journal.max_bytes" + ("|a majority is unreachable or impaired" if nodes > 1 else "")
+            expect_rejected(brokers[-1], cause, LARGE, 4 * LARGE_COUNT)
         expect(brokers[-1], verdict(nodes, faulty), "cannot write segments")
         # In a cluster, one such replica is given up and rebuilt, which frees its journal.
         if (nodes, faulty) != MINORITY:
