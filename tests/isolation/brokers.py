@@ -7,7 +7,7 @@ import subprocess
 import time
 import urllib.request
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pika
 import redis
@@ -24,6 +24,12 @@ VOLUME_BYTES = 1536 * MIB
 TIMEOUT = bound(30)
 USER, PASSWORD = "app", "isolation-password"
 OFFENDER_CACHE = "default/offender/cache"
+
+
+class Leadership(NamedTuple):
+    epoch: int
+    leader: int
+    replicas: list[int]
 
 
 class Brokers(Cluster):
@@ -67,8 +73,14 @@ class Brokers(Cluster):
 
         wait_until("a third of each volume is free", lambda: all(map(is_free, self.nodes)), TIMEOUT)
 
-    def epochs(self, topics: list[str]) -> dict[str, int]:
-        return {topic: self.query("topic", "describe", topic)["partitions"][0]["leader_epoch"] for topic in topics}
+    def leaderships(self, topics: list[str]) -> dict[str, Leadership]:
+        partitions = {topic: self.query("topic", "describe", topic)["partitions"][0] for topic in topics}
+        return {
+            topic: Leadership(one["leader_epoch"], one["leader"], one["replicas"]) for topic, one in partitions.items()
+        }
+
+    def log_lines(self) -> list[str]:
+        return [f"node {node.number}: {line}" for node in self.nodes for line in node.log().splitlines()]
 
     def status(self) -> Any:
         """An unhealthy cluster is no error here, so the exit status is ignored."""

@@ -92,16 +92,19 @@ class Trial:
         for node in self.brokers.nodes:
             reset_peak_memory(node)
         self.brokers.create_all(self.offender.topics)
-        before = self.brokers.epochs([*TOPICS, *self.offender.topics])
+        before = self.brokers.leaderships([*TOPICS, *self.offender.topics])
+        earlier_lines = set(self.brokers.log_lines())
         self.start = time.monotonic()
         with self.step("offender"):
             self.offend(seconds)
         time.sleep(AFTERMATH_SECONDS)
         self.end = time.monotonic()
-        after = self.brokers.epochs(list(before))
-        changes = {topic: after[topic] - epoch for topic, epoch in before.items() if after[topic] != epoch}
+        after = self.brokers.leaderships(list(before))
+        changed = [topic for topic in before if after[topic].epoch != before[topic].epoch]
         hint = "" if self.brokers.has_preferred_leaders else "; possibly a return to a preferred leader"
-        self.elections = [f"{count} new leader epochs of {topic}{hint}" for topic, count in changes.items()]
+        self.elections = [f"{topic} went from {before[topic]} to {after[topic]}{hint}" for topic in changed]
+        if changed:
+            print(*(line for line in self.brokers.log_lines() if line not in earlier_lines), sep="\n", file=sys.stderr)
 
     def offend(self, seconds: float) -> None:
         failure = self.brokers.run.directory / f"{self.offender.name}.error"
