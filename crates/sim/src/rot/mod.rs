@@ -10,6 +10,7 @@
 pub(crate) mod absence;
 mod node;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use lockgate_storage::disk::{Disk, DiskResult, parent};
 use lockgate_storage::journal::inspect::{self, Item};
 use lockgate_storage::segment;
 use lockgate_storage::shared::Overlaid;
-use lockgate_wire::batch::BatchHeader;
+use lockgate_wire::batch::{self, BatchHeader};
 use lockgate_wire::{ErrorKind, Now, PartitionId};
 
 use crate::disk::SimDisk;
@@ -32,6 +33,7 @@ pub const NAME: &str = "corruption_is_reported_or_harmless";
 
 const SECTOR_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 4096;
+const DECODED_BYTES_MAX: usize = 1 << 30;
 /// The path prefix of journals.
 const JOURNALS: &str = "shards";
 
@@ -197,7 +199,7 @@ fn compare(corrupted: &ReadOut, good: &ReadOut) -> Result<(), String> {
     for (id, contents) in corrupted {
         let (Ok(contents), Some(Ok(good))) = (contents, good.get(id)) else { continue };
         if contents.ends_with.is_some() {
-            check_prefix(*id, good, contents)?;
+            check_partial_read(*id, contents, good)?;
         } else {
             // Extra data is harmless. Damage before a journal's torn tail keeps that tail from being truncated. If the
             // files no longer record what retention deleted, the journal may restore it.
@@ -205,6 +207,25 @@ fn compare(corrupted: &ReadOut, good: &ReadOut) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that a read which ended with an error has skipped and changed no record. It may have records that compaction
+/// has removed: a stale block has the valid frames of the segment's earlier version.
+fn check_partial_read(id: PartitionId, read: &Contents, good: &Contents) -> Result<(), String> {
+    let records = |contents: &Contents| {
+        let batches = contents.batches.iter().map(|bytes| batch::decode(bytes.clone(), DECODED_BYTES_MAX));
+        let batches = batches.collect::<Result<Vec<_>, _>>().map_err(|error| format!("partition {id}: {error}"))?;
+        Ok::<_, String>(BTreeMap::from_iter(batches.into_iter().flat_map(|batch| batch.records)))
+    };
+    if check_prefix(id, good, read).is_ok() {
+        return Ok(());
+    }
+    let (read, good) = (records(read)?, records(good)?);
+    let Some((last, _)) = read.last_key_value() else { return Err(format!("partition {id} has other batches")) };
+    match good.range(..=last).find(|(offset, record)| read.get(offset) != Some(record)) {
+        Some((offset, _)) => Err(format!("partition {id} has skipped or changed record {offset}")),
+        None => Ok(()),
+    }
 }
 
 /// A partition's contents from `earliest` on. A partition that starts later is unchanged.
@@ -364,7 +385,7 @@ fn unproven(disk: &MemoryDisk, path: &str) -> Vec<(String, Range<usize>)> {
 #[cfg(test)]
 mod tests {
     use lockgate_wire::batch::{BatchBuilder, Codec, Record, delivery_prefix};
-    use lockgate_wire::{Offset, TopicId};
+    use lockgate_wire::{Error, Offset, TopicId};
 
     use super::*;
 
@@ -389,6 +410,20 @@ mod tests {
         compare(&read_out(0, 6), &read_out(6, 6)).unwrap();
         compare(&read_out(0, 5), &read_out(4, 6)).unwrap_err();
         compare(&read_out(5, 6), &read_out(4, 6)).unwrap_err();
+    }
+
+    #[test]
+    fn a_read_that_ends_with_an_error_may_only_add_compacted_records() {
+        let without = |offset: usize, ends_with: Option<Error>| {
+            let mut read = read_out(0, 6);
+            let contents = read.values_mut().flatten().next().unwrap();
+            contents.batches.remove(offset);
+            contents.ends_with = ends_with;
+            read
+        };
+        let damage = Some(Error::new(ErrorKind::LogDamaged, "damaged"));
+        compare(&without(5, damage.clone()), &without(2, None)).unwrap();
+        compare(&without(3, damage), &without(2, None)).unwrap_err();
     }
 
     #[test]

@@ -19,7 +19,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 }
 
 /// Seeds that once found a bug, with its description.
-const REGRESSIONS: [(u64, &str); 16] = [
+const REGRESSIONS: [(u64, &str); 17] = [
     (37, "the collector deleted the shared files of a partition whose directory was absent"),
     (124_852_480_491, "an unsynced segment that retention removed on a full disk counted as a failed sync"),
     (137_057_942_641, "a journal at its bound kept a spare file beside the one being created"),
@@ -42,6 +42,7 @@ const REGRESSIONS: [(u64, &str); 16] = [
     (405_520_323_499, "the check was too strict: a partition was added while the clock was wrong"),
     (439_205_328_557, "a batch was acknowledged during a change of journal, and was unreadable until a sync"),
     (24_869_491, "a restart ended a clock correction of less than a second, and a delay with it"),
+    (75_097_916_846, "the check was too strict: a stale block had records from before a compaction"),
 ];
 
 #[test]
