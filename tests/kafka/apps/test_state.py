@@ -25,11 +25,18 @@ def test_state_is_restored_from_a_compacted_changelog(cluster, start, framework)
         cluster.write(topic, [Record(key.encode(), json.dumps({"item": item}).encode()) for key in keys])
         expected.update({key: item and [*(expected.get(key) or []), item] for key in keys})
 
+    def start_ready():
+        """Faust resumes fetching before its recovery ends, and then discards the events that it has queued."""
+        application = start(framework, cluster.address, topic, GROUP)
+        if framework == "faust":
+            application.until(lambda: "Worker ready" in application.err.read_text(errors="replace"))
+        return application
+
     def wait_processed():
         first.until(lambda: dict(map(json.loads, first.lines())) == expected)
         first.until(lambda: is_committed(cluster, GROUP, topic))
 
-    first = start(framework, cluster.address, topic, GROUP)
+    first = start_ready()
     publish(KEYS, "apple")
     wait_processed()
     [changelog] = [name for name in cluster.topics() if "changelog" in name]
@@ -42,9 +49,8 @@ def test_state_is_restored_from_a_compacted_changelog(cluster, start, framework)
     compact(cluster, changelog)
     assert sum(record.value is None for record in cluster.read(changelog)) == len(KEYS[::5])
 
-    second = start(framework, cluster.address, topic, GROUP)
+    second = start_ready()
     publish(KEYS, "date")
-    second.until(lambda: len(set(second.lines())) >= len(KEYS))
+    second.until(lambda: len(second.lines()) >= len(KEYS))
     # One line per key shows that the state came from the changelog, and not from replaying the source topic.
-    # Faust can repeat a line, because it resumes fetching before it seeks to the committed offsets.
-    assert sorted(map(json.loads, set(second.lines()))) == sorted(map(list, expected.items()))
+    assert sorted(map(json.loads, second.lines())) == sorted(map(list, expected.items()))
