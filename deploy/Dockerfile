@@ -1,6 +1,6 @@
 # Build from the repository root, with BuildKit:
 #
-#   docker build -f deploy/Dockerfile --build-arg LOCKGATE_BUILD_ID="$(git rev-parse --short=8 HEAD)" -t lockgate:0.6.0 .
+#   docker build -f deploy/Dockerfile --build-arg LOCKGATE_BUILD_ID="$(git rev-parse --short=8 HEAD)" -t lockgate:0.7.0 .
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
