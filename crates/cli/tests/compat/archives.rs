@@ -60,7 +60,7 @@ fn assert_topic_hashes(release: Release, archive: &Scratch, broker: &Broker) {
         Release::First | Release::Second => 3,
         Release::Third => 4,
         Release::Fourth => 6,
-        Release::Fifth => 7,
+        Release::Fifth | Release::Sixth => 7,
     };
     assert_eq!(expected.lines().count(), topics, "{expected}");
     for (topic, hash) in expected.lines().map(|line| line.split_once(' ').unwrap()) {

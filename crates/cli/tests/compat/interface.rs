@@ -139,6 +139,9 @@ const FIFTH_JSON_COMMANDS: &[&str] = &[
     "amqp delete-policy short",
 ];
 
+/// The same for the sixth release. They run after the fifth's.
+const SIXTH_JSON_COMMANDS: &[&str] = &["node shards 1", "node rebalance 1", "connection list"];
+
 /// The fifth release's commands that also need a source.
 const MIGRATE_JSON_COMMANDS: &[&str] = &["migrate check", "migrate copy", "migrate verify", "migrate finish"];
 
@@ -185,6 +188,9 @@ impl<'a> Inventory<'a> {
             if release >= Release::Fifth {
                 self.add_json_fields(&broker, FIFTH_JSON_COMMANDS);
                 self.add_migration_json_fields(&broker);
+            }
+            if release >= Release::Sixth {
+                self.add_json_fields(&broker, SIXTH_JSON_COMMANDS);
             }
         }
         self

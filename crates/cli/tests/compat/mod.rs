@@ -27,11 +27,13 @@ enum Release {
     Fourth,
     /// Added shared files, Redis streams, AMQP policies, delayed exchanges and migration.
     Fifth,
+    /// Added express files, moves between shards, changes of TTL policies and scripts by digest.
+    Sixth,
 }
 
 impl Release {
-    const ALL: [Self; 5] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth];
-    const LATEST: Self = Self::Fifth;
+    const ALL: [Self; 6] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth];
+    const LATEST: Self = Self::Sixth;
 
     fn and_later(self) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |release| *release >= self)
@@ -44,6 +46,7 @@ impl Release {
             Self::Third => "71388a33",
             Self::Fourth => "2d19a4cc",
             Self::Fifth => "1e5f383e",
+            Self::Sixth => "93826d4d",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat").join(commit).join(name)
     }

@@ -53,6 +53,13 @@ pub(super) fn assert_contents(release: Release, archive: &Scratch, broker: &Brok
         assert_policy(archive, broker);
         assert_delayed_exchange(archive, broker, written_ms);
     }
+    if release >= Release::Sixth {
+        assert_eq!(redis(archive, broker, &["GET scripted"]), ["$1", "3"]);
+        // It was published before its policy's time to live went from 3,000 days to one second.
+        if has_passed(written_ms + KEY_TTL_MS) == Some(false) {
+            assert_eq!(value(&json(archive, broker, &["queue", "take", "slow", "--max", "1", "--wait", "60"])), "kept");
+        }
+    }
 
     let expected: Value = serde_json::from_str(&read(archive, "group.json")).unwrap();
     let offsets = |group: &Value| -> Vec<Value> {
