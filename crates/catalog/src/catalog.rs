@@ -123,7 +123,7 @@ impl Catalog {
                 if features & !self.view.features & crate::features::NEGATIVE_OFFSETS != 0 {
                     self.view.defaults_version = *defaults_version;
                 }
-                self.view.features |= features;
+                self.view.features = crate::features::union(self.view.features, *features);
                 Ok(Outcome::FeaturesFinalized)
             }
             Command::ChangeCluster { change, time } => {

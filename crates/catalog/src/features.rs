@@ -1,4 +1,8 @@
-//! Cluster features: bits that gate new log entries and peer messages.
+//! Cluster features, which gate new log entries and peer messages.
+//!
+//! A set of features is one `u64`. Its low 56 bits are the single features of the releases up to 0.6.0, and are closed.
+//! Its high byte is a *level*: each later release takes the next one for all that it adds, and supports those below. Older
+//! builds report level 0, and refuse any other as unknown bits. Combine two sets only with the functions here.
 //!
 //! A build may use a feature only after the catalog has finalized it. The catalog leader finalizes a feature once every
 //! node supports it, so a rolling upgrade never sends an older node something it cannot read. Finalizing is permanent.
@@ -118,8 +122,15 @@ pub const OFFSETS_TOPIC: u64 = 1 << 54;
 /// The request with which a follower confirms the reads that it serves.
 pub const FOLLOWER_READS: u64 = 1 << 55;
 
+const LEVEL_SHIFT: u32 = 56;
+const LEVEL_MASK: u64 = u64::MAX << LEVEL_SHIFT;
+
+/// Release 0.7.0: rewinding the offsets of groups and the fences of a partition that has lost records.
+pub const LEVEL_1: u64 = 1 << LEVEL_SHIFT;
+
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING
+pub const SUPPORTED: u64 = LEVEL_1
+    | FORWARDING
     | PRODUCER_EVICTION
     | GROUPS
     | MEMBERSHIP
@@ -174,6 +185,23 @@ pub const SUPPORTED: u64 = FORWARDING
     | LASTING_FAULTS
     | PLACEMENT
     | QUOTAS;
+
+/// The features that are in both sets.
+pub fn common(one: u64, other: u64) -> u64 {
+    (one & other & !LEVEL_MASK) | (one & LEVEL_MASK).min(other & LEVEL_MASK)
+}
+
+/// The features that are in either set.
+pub fn union(one: u64, other: u64) -> u64 {
+    ((one | other) & !LEVEL_MASK) | (one & LEVEL_MASK).max(other & LEVEL_MASK)
+}
+
+/// The features of `wanted` that `present` lacks; 0 if there are none.
+#[inline]
+pub fn missing(wanted: u64, present: u64) -> u64 {
+    let level = if wanted & LEVEL_MASK > present & LEVEL_MASK { wanted & LEVEL_MASK } else { 0 };
+    (wanted & !present & !LEVEL_MASK) | level
+}
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -236,6 +264,29 @@ pub fn names(features: u64) -> String {
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);
-    let unknown = Some(features & !SUPPORTED).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));
-    known.map(|(_, name)| name.to_owned()).chain(unknown).collect::<Vec<_>>().join(", ")
+    let levels = (1..=features >> LEVEL_SHIFT).map(|level| format!("level {level}"));
+    let unknown = Some(features & !SUPPORTED & !LEVEL_MASK).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));
+    known.map(|(_, name)| name.to_owned()).chain(levels).chain(unknown).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEVEL_2: u64 = 2 << LEVEL_SHIFT;
+
+    #[test]
+    fn a_level_includes_those_below() {
+        assert_eq!(missing(LEVEL_1, LEVEL_2), 0);
+        assert_eq!(missing(LEVEL_2 | KAFKA | AMQP, LEVEL_1 | KAFKA), LEVEL_2 | AMQP);
+        assert_eq!(common(LEVEL_2 | KAFKA | AMQP, LEVEL_1 | KAFKA), LEVEL_1 | KAFKA);
+        assert_eq!(union(LEVEL_2 | AMQP, LEVEL_1 | KAFKA), LEVEL_2 | KAFKA | AMQP);
+        assert_eq!(names(LEVEL_2 | KAFKA), "kafka, level 1, level 2");
+    }
+
+    #[test]
+    fn no_single_feature_reaches_the_level() {
+        assert_eq!(common(SUPPORTED, u64::MAX), SUPPORTED);
+        assert_eq!(FOLLOWER_READS << 1, LEVEL_1);
+    }
 }

@@ -240,7 +240,7 @@ impl ClusterView {
 
     /// Whether all of these [features](crate::features) are finalized.
     pub fn has_features(&self, features: u64) -> bool {
-        self.features & features == features
+        crate::features::missing(features, self.features) == 0
     }
 
     /// The same, but also true for a standalone broker, which finalizes none.

@@ -59,7 +59,7 @@ impl Handshake {
         self.own.known_at = if own.is_some_and(|own| own.disk == self.settings.disk) { view.version } else { 0 };
         self.own.lineage = view.lineage;
         self.is_member |= view.has_features(MEMBERSHIP);
-        self.own.features = self.settings.features.used | view.features;
+        self.own.features = features::union(self.settings.features.used, view.features);
     }
 
     /// The first message to a peer.
@@ -142,7 +142,7 @@ impl Handshake {
             }
             return refuse(format!("two nodes have the id {node}: give each its own node.id"));
         }
-        let unknown = identity.features & !self.settings.features.known;
+        let unknown = features::missing(identity.features, self.settings.features.known);
         if unknown != 0 {
             let (own, theirs, ours) = (self.own.node_id, &identity.version, &self.own.version);
             return refuse(format!(
@@ -151,7 +151,7 @@ impl Handshake {
                  {node}"
             ));
         }
-        let missing = view.features & !identity.supported_features;
+        let missing = features::missing(view.features, identity.supported_features);
         if missing != 0 {
             let (version, missing) = (&identity.version, features::names(missing));
             return refuse(format!(

@@ -221,14 +221,14 @@ impl Peers {
     pub(crate) fn common_features(&self) -> u64 {
         let supported =
             |link: &Link| link.shards().and(link.identity()).map_or(0, |identity| identity.supported_features);
-        self.nodes().map(supported).fold(u64::MAX, |all, one| all & one)
+        self.nodes().map(supported).fold(u64::MAX, lockgate_catalog::features::common)
     }
 
     /// A reachable node that lacks a feature, and its version.
     pub(crate) fn first_without(&self, feature: u64) -> Option<(NodeId, &str)> {
         let mut identities = self.nodes().filter_map(|link| Some((link.node, link.shards().and(link.identity())?)));
         identities
-            .find(|(_, identity)| identity.supported_features & feature == 0)
+            .find(|(_, identity)| lockgate_catalog::features::missing(feature, identity.supported_features) != 0)
             .map(|(node, identity)| (node, &*identity.version))
     }
 

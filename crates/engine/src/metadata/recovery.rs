@@ -179,7 +179,7 @@ impl Metadata {
         let catalog =
             Catalog::restore(snapshot).map_err(|error| invalid(format!("the export is unusable: {error}")))?;
         let view = catalog.view();
-        if view.features & !features::SUPPORTED != 0 {
+        if features::missing(view.features, features::SUPPORTED) != 0 {
             return Err(invalid("the export is from a newer version of Lockgate; upgrade this cluster first".into()));
         }
         if !view.is_initialised() {

@@ -80,12 +80,13 @@ impl Registration {
     /// On the catalog's leader: the command that finalizes features, once every node is connected and supports them.
     pub(super) fn finalization(&mut self, cx: &Context<'_>, is_leader: bool) -> Option<Command> {
         let (node, now) = (&cx.env.node, cx.env.now);
-        let pending = node.peers.as_ref()?.features.known & features::SUPPORTED & !cx.view.features;
+        let own = features::common(node.peers.as_ref()?.features.known, features::SUPPORTED);
         let may_finalize = is_leader && cx.view.is_initialised() && node.finalizes_features() && !cx.is_stopping;
-        if pending == 0 || !may_finalize {
+        if cx.view.has_features(own) || !may_finalize {
             return None;
         }
-        let features = Some(pending & cx.peers.as_ref()?.common_features()).filter(|features| *features != 0)?;
+        let common = features::common(own, cx.peers.as_ref()?.common_features());
+        let features = Some(features::missing(common, cx.view.features)).filter(|features| *features != 0)?;
         if self.last_features == features && now.mono < self.next_finalization {
             return None;
         }

@@ -10,7 +10,7 @@ use lockgate_catalog::access::{Grant, PrincipalKind};
 use lockgate_catalog::backup::is_same_cluster;
 use lockgate_catalog::change::{ClusterChange, Founders};
 use lockgate_catalog::defaults::DEFAULTS_VERSION;
-use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, SUPPORTED};
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, SUPPORTED, common};
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::{Catalog, ClusterView, Command};
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId};
@@ -138,7 +138,7 @@ impl Database {
         if has_catalog || peers.any_has_membership() {
             return Verdict::Inconsistent(format!("the metadata database is empty, but the cluster exists; {REMEDY}"));
         }
-        let features = peers.common_features() & SUPPORTED;
+        let features = common(peers.common_features(), SUPPORTED);
         let is_new = peers.have_promised_nothing() && cx.raft.host.replica(METADATA_GROUP).is_none();
         if !is_new || features & BACKENDS == 0 || waited_ms < SURVEY_MS {
             return Verdict::Wait;

@@ -57,7 +57,7 @@ pub(super) fn verify(stored: &Response) -> Result<Option<Catalog>, String> {
     if (index, hash) != (head.index, head.hash) {
         return Err(format!("its rows end at {index} and do not match its head at {}", head.index));
     }
-    match catalog.view().features & !features::SUPPORTED {
+    match features::missing(catalog.view().features, features::SUPPORTED) {
         0 => Ok(Some(catalog)),
         unknown => Err(format!("it uses cluster features that this build lacks ({unknown:#x}); upgrade this node")),
     }
