@@ -36,6 +36,8 @@ pub struct DiskError {
 impl DiskError {
     /// No such file or directory.
     pub const ENOENT: i32 = 2;
+    /// The device has failed.
+    pub const EIO: i32 = 5;
     /// No space left on the device.
     pub const ENOSPC: i32 = 28;
     /// The file system is read-only.

@@ -14,9 +14,6 @@ use crate::config::{copying_file, partition_directory};
 use crate::memory::caches::CacheMemory;
 use crate::service::entry::{self, Content};
 
-/// The errno of a device read failure.
-const EIO: i32 = 5;
-
 /// The entry after which replay starts. Files that have the base's records are complete up to the base.
 pub(crate) fn replay_from(state: LogIndex, segments: LogPoint, base: &Base) -> LogIndex {
     // Use whichever of state and segments is further behind. Replay the segments' last entry, as truncation may have
@@ -74,15 +71,21 @@ pub(crate) fn recover_files(
     let (segments, opened) = if group.check(applied.0, applied.1).is_ok() {
         survey.settle(disk).map_err(|error| RecoveryError::Segments(id, error))?
     } else {
+        require_readable(id, &survey)?;
         (survey.into_unrepaired(), OpenReport::default())
     };
     report.findings.extend(opened.findings().into_iter().map(|what| format!("partition {id}: {what}")));
     Ok(RecoveredFiles { segments, state, account, checkpoints, make: opened.create_ops, applied })
 }
 
+/// Fails if the segments end at a read error, which may not recur.
+pub(super) fn require_readable(id: PartitionId, survey: &Survey) -> Result<(), RecoveryError> {
+    survey.read_error().map_or(Ok(()), |error| Err(RecoveryError::Segments(id, error.clone().into())))
+}
+
 /// Whether the device cannot read one file or directory, which implies nothing about the others.
 pub(super) fn is_unreadable(error: &DiskError) -> bool {
-    matches!(error.stage, "open" | "read" | "list") && error.errno == EIO
+    matches!(error.stage, "open" | "read" | "list") && error.errno == DiskError::EIO
 }
 
 /// Treats unreadable data as damaged when other replicas have it, instead of waiting for a later restart.
@@ -134,7 +137,10 @@ fn survey(
             return Err(malformed("its record refers to external data but gives no location"));
         };
         for batch in batches {
-            survey.check(batch.stamp.base_offset, &batch.place).map_err(damaged)?;
+            if let Err(error) = survey.check(batch.stamp.base_offset, &batch.place) {
+                require_readable(id, &survey)?;
+                return Err(damaged(error));
+            }
         }
     }
     Ok(survey)

@@ -29,7 +29,7 @@ use lockgate_storage::segment::{Limit, Segments, Survey};
 use lockgate_wire::{GroupId, LogIndex, Offset, PartitionId, ShardId};
 
 use super::catalog::RecoveredMetadata;
-use super::files::{Beyond, recover_files, replay_from, segment_config};
+use super::files::{Beyond, recover_files, replay_from, require_readable, segment_config};
 use super::journals::read_journals;
 use super::offline::{OfflineJournal, WriteError};
 use super::refusals::assigned;
@@ -338,7 +338,8 @@ fn plan(
     let hopeless = |why: String| Err(Obstacle::Hopeless(why));
     let survey = |limit| {
         let surveyed = Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit);
-        surveyed.map_err(|error| RecoveryError::Segments(id, error))
+        let surveyed = surveyed.map_err(|error| RecoveryError::Segments(id, error))?;
+        require_readable(id, &surveyed).map(|()| surveyed)
     };
     let mut segments = survey(Limit::None)?;
     forget_replaced(&segments, &mut left);

@@ -5,7 +5,7 @@ use lockgate_storage::disk::DiskError;
 use lockgate_wire::{Error, ErrorKind, proto};
 
 use crate::copies::reading_from_disks;
-use crate::support::{Cluster, Rig, batch, publish};
+use crate::support::{Cluster, Node, Rig, batch, publish};
 
 const EIO: i32 = 5;
 /// More than the journal files that a node has prepared.
@@ -90,7 +90,8 @@ fn a_replica_that_its_disk_cannot_read_at_a_start_is_taken_in_from_the_others() 
     rig.publish(0, 0, "first");
     rig.cluster.advance(3_000);
     let hurt = (rig.leader(0, 0) + 1) % 3;
-    rig.cluster.kill(hurt);
+    // After a crash, the journal would still have the record.
+    rig.cluster.stop(hurt);
     rig.cluster.down(hurt).0.fail("read", ".log", EIO);
     rig.restart(hurt);
     rig.cluster.node(hurt).disk.heal();
@@ -310,4 +311,38 @@ fn when_all_disks_are_full_publishers_are_told_why_and_readers_are_served() {
 #[test]
 fn when_the_disks_of_most_followers_are_full_publishers_are_told_why_and_readers_are_served() {
     fills_up(&[1, 2]);
+}
+
+#[test]
+fn the_journal_replaces_an_unreadable_segment_of_a_sole_replica() {
+    let mut node = Node::new(1);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "orders", 1, &[]);
+    node.disk.fail("sync", ".log", EIO);
+    node.publish(c, topic, 0, batch(&["first"])).unwrap();
+    node.advance(3_000);
+    assert!(
+        node.disk.files(".log").iter().any(|log| node.disk.memory.file(log).is_some_and(|bytes| !bytes.is_empty()))
+    );
+    node.disk.heal();
+    node.disk.fail("read", &format!("partitions/{topic}-0/{:020}.log", 0), EIO);
+    let mut node = node.crash();
+    node.disk.heal();
+    let c = node.connect(0);
+    assert_eq!(node.read_all(c, topic, 0, 0), [(0, "first".to_owned())]);
+}
+
+#[test]
+fn an_unreadable_segment_stays_if_the_journal_lacks_its_records() {
+    let mut node = Node::new(1);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "orders", 1, &[]);
+    node.publish(c, topic, 0, batch(&["first"])).unwrap();
+    node.stop();
+    node.disk.fail("read", &format!("partitions/{topic}-0/{:020}.log", 0), EIO);
+    let node = node.crash();
+    node.disk.heal();
+    let mut node = node.crash();
+    let c = node.connect(0);
+    assert_eq!(node.read_all(c, topic, 0, 0), [(0, "first".to_owned())]);
 }

@@ -3,6 +3,7 @@
 //! A read-only survey comes first. The tail is truncated and stray files are removed only once the outcome is known to
 //! be sound, which means that no fault precedes a sealed segment.
 
+mod readable;
 mod remains;
 mod unconfirmed;
 
@@ -18,7 +19,7 @@ use super::read::Position;
 use super::staging::{Stage, StagedFrame};
 use super::summary::Segment;
 use super::{LogPoint, SegmentConfig, SegmentError, Segments, index, index_path, log_path, start};
-use crate::disk::{Disk, FileOp, Path};
+use crate::disk::{Disk, DiskError, FileOp, Path};
 
 /// A log is scanned in reads of this size, or of one frame's where that is larger.
 const SCAN_READ_BYTES: usize = 1024 * 1024;
@@ -93,6 +94,8 @@ struct Scan {
     ahead: Vec<(Offset, FrameLocation)>,
     /// Why it ends before its file does.
     fault: Option<&'static str>,
+    /// The cause of that fault, if the rest of the file cannot be read.
+    read_error: Option<DiskError>,
 }
 
 /// Which intact frames of unsealed segments to discard.
@@ -133,9 +136,16 @@ pub struct Survey {
     /// Frames after `found` that stay in the files.
     staged: VecDeque<StagedFrame>,
     report: OpenReport,
+    read_error: Option<DiskError>,
 }
 
 impl Survey {
+    /// The error at which the valid log ends, if any. Unless the journal has the rest, the log must not be truncated: a
+    /// later read may succeed.
+    pub fn read_error(&self) -> Option<&DiskError> {
+        self.read_error.as_ref()
+    }
+
     /// Index of the last valid entry; 0 if there is none.
     pub fn end_index(&self) -> LogIndex {
         self.end().index
@@ -225,6 +235,7 @@ impl Segments {
             unconfirmed: Unconfirmed::default(),
             staged: VecDeque::new(),
             report: OpenReport::default(),
+            read_error: None,
             files,
             config,
         };
@@ -390,12 +401,13 @@ impl Survey {
                     self.report.scanned += 1;
                     self.report.scanned_bytes += scan.segment.bytes;
                     self.ahead.extend(scan.ahead);
+                    self.read_error = scan.read_error;
                     (scan.segment, scan.fault)
                 }
             };
             if let Some(reason) = fault {
                 if before_sealed {
-                    return Err(damaged(segment.bytes, reason));
+                    return Err(self.read_error.take().map_or_else(|| damaged(segment.bytes, reason), Into::into));
                 }
                 let (kept_bytes, cut_bytes) = (segment.bytes, file_bytes.saturating_sub(segment.bytes));
                 self.report.cut = Some(Cut { path: path.clone(), kept_bytes, cut_bytes, reason });
@@ -458,8 +470,9 @@ fn scan(
     let mut ahead = Vec::new();
     let mut end = previous;
     let mut len = SCAN_READ_BYTES;
+    let mut read_error = None;
     let fault = loop {
-        let mut rest = disk.read(path, segment.bytes, len)?;
+        let (mut rest, error) = readable::read(disk, path, segment.bytes, len)?;
         let is_last = rest.len() < len;
         let fault = loop {
             let fault = match frame::decode(&rest) {
@@ -493,6 +506,10 @@ fn scan(
         };
         break match fault {
             Fault::Incomplete(_) if segment.bytes == file_bytes => None,
+            Fault::Incomplete(_) if error.is_some() => {
+                read_error = error;
+                Some("the rest of the file cannot be read")
+            }
             Fault::Incomplete(needed) if !is_last && segment.bytes + needed as u64 <= file_bytes => {
                 len = SCAN_READ_BYTES.max(needed);
                 continue;
@@ -505,7 +522,7 @@ fn scan(
         };
     };
     segment.durable_bytes = segment.bytes;
-    Ok(Scan { segment, ahead, fault })
+    Ok(Scan { segment, ahead, fault, read_error })
 }
 
 fn place(segment: &Segment, frame: &Frame) -> FrameLocation {
