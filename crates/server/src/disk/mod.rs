@@ -39,6 +39,8 @@ pub(crate) use volume::volume_space;
 
 /// The maximum number of slices per system call; the kernel's limit (`IOV_MAX`) is 1024.
 const MAX_SLICES: usize = 512;
+/// The unit that a crash leaves either old or new. [`MAX_SLICES`] slices have at least that many bytes.
+const SECTOR_BYTES: usize = 512;
 /// Larger reads are first clamped to the file size, so that an oversized request allocates no memory.
 const TRUSTED_READ_BYTES: usize = 1024 * 1024;
 /// The largest page size of the supported platforms.
@@ -183,7 +185,8 @@ pub(crate) fn write_all_at(file: &File, mut offset: u64, pieces: &[Bytes]) -> io
         pieces.iter().filter(|piece| !piece.is_empty()).map(|piece| IoSlice::new(piece)).collect();
     let mut left = &mut slices[..];
     while !left.is_empty() {
-        match rustix::io::pwritev(file, &left[..left.len().min(MAX_SLICES)], offset) {
+        let next = if left.len() > MAX_SLICES { &whole_sectors(&left[..MAX_SLICES], offset)[..] } else { &*left };
+        match rustix::io::pwritev(file, next, offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => {
                 offset += written as u64;
@@ -194,6 +197,19 @@ pub(crate) fn write_all_at(file: &File, mut offset: u64, pieces: &[Bytes]) -> io
         }
     }
     Ok(())
+}
+
+/// The slices up to their last sector boundary in the file. A kill between two calls then leaves no partly written sector,
+/// which recovery would take for damage.
+fn whole_sectors<'a>(slices: &'a [IoSlice<'_>], offset: u64) -> Vec<IoSlice<'a>> {
+    let total: usize = slices.iter().map(|slice| slice.len()).sum();
+    let mut wanted = total - (offset as usize + total) % SECTOR_BYTES;
+    let mut clip = |slice: &'a IoSlice<'_>| {
+        let part = &slice[..slice.len().min(wanted)];
+        wanted -= part.len();
+        IoSlice::new(part)
+    };
+    slices.iter().map(&mut clip).collect()
 }
 
 fn read_full_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {

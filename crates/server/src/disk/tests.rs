@@ -223,6 +223,12 @@ fn more_pieces_than_the_kernel_takes_at_once_are_written_in_order() {
 }
 
 #[test]
+fn a_write_in_several_calls_is_split_at_a_sector() {
+    let slices = [IoSlice::new(&[1; 3]); MAX_SLICES];
+    assert_eq!(whole_sectors(&slices, 100).iter().map(|slice| slice.len()).sum::<usize>(), 3 * SECTOR_BYTES - 100);
+}
+
+#[test]
 fn a_path_out_of_the_data_directory_is_refused() {
     let (_directory, disk) = real();
     for path in ["../x", "a/../../x", "/etc/passwd", "./x"] {

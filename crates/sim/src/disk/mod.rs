@@ -386,15 +386,10 @@ impl Disk for PlainFiles<'_> {
             left = end_max.saturating_sub(offset);
             result = result.and(Err(full("write", path)));
         }
-        let mut at = offset;
-        for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
-            let part = piece.slice(..(piece.len() as u64).min(left) as usize);
-            if part.is_empty() {
-                break;
-            }
-            state.file_mut(inode).write(at, &part);
-            at += part.len() as u64;
-            left -= part.len() as u64;
+        // The pieces are one change, since they share sectors.
+        let bytes = if let [whole] = pieces { whole.clone() } else { Bytes::from(pieces.concat()) };
+        if left > 0 {
+            state.file_mut(inode).write(offset, &bytes.slice(..left as usize));
         }
         result
     }
