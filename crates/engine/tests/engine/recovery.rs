@@ -36,7 +36,7 @@ fn nothing_is_found_after_an_orderly_stop_and_what_was_cut_is_said_after_a_crash
     // The last write of the journal is torn.
     let shard = lockgate_engine::shard_of(lockgate_wire::PartitionId { topic: topic.into(), partition: 0 }, 2);
     let before = node.disk.copy();
-    node.send(c, &crate::support::publish(topic, 0), batch(&["torn"]));
+    node.send(c, &crate::support::publish(topic, 0), batch(&[&"torn".repeat(500)]));
     node.run();
     let journal = format!("shards/{}/journal", shard.0);
     let torn =
@@ -45,7 +45,6 @@ fn nothing_is_found_after_an_orderly_stop_and_what_was_cut_is_said_after_a_crash
     let (old, mut new) = (before.memory.file(&torn).unwrap(), node.disk.memory.file(&torn).unwrap());
     let at = (0..new.len()).find(|at| old[*at] != new[*at]).unwrap();
     new[at + 600..].copy_from_slice(&old[at + 600..]);
-    new[at + 100] ^= 0x55;
     node.disk.memory.set_file(&torn, new);
     let mut node = node.crash();
     assert!(node.logs.iter().any(|line| line.contains(&torn) && line.contains("truncated")), "{:?}", node.logs);

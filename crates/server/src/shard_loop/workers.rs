@@ -150,26 +150,24 @@ impl WorkerContext {
     /// The writer of the express file.
     pub(super) fn express_writer(&self) -> Worker<FileJob> {
         self.worker("express", |Self { disk, inbox, synced_mode, .. }, jobs| {
-            let mut files = JournalFiles::new(disk.clone(), (synced_mode, synced_mode));
+            let open = || JournalFiles::new(disk.clone(), (synced_mode, synced_mode));
+            let mut files = open();
             for FileJob { token, op } in jobs {
                 let result = match op {
                     FileOp::Overwrite { path, offset, pieces } => {
                         files.overwrite(path, offset, pieces).map(|()| Bytes::new())
                     }
-                    FileOp::Zero { ref path, .. } => prepare_express(&disk, path, &op),
-                    _ => unreachable!("the express file is only prepared and overwritten"),
+                    FileOp::Replace { .. } => {
+                        // Its handle would be that of the replaced file.
+                        files = open();
+                        note_express_files(&*disk).and_then(|()| op.execute(&*disk))
+                    }
+                    _ => unreachable!("the express file is only replaced and overwritten"),
                 };
                 inbox.send(Message::FileDone { token, result });
             }
         })
     }
-}
-
-fn prepare_express(disk: &RealDisk, path: &str, zero: &FileOp) -> DiskResult<Bytes> {
-    note_express_files(disk)?;
-    // A cached handle may be that of a file which was deleted.
-    FileOp::Remove { paths: vec![path.into()] }.execute(disk)?;
-    zero.execute(disk)
 }
 
 fn written(write: &JournalWrite, result: DiskResult<()>, took: Duration) -> Message {

@@ -127,6 +127,11 @@ impl JournalConfig {
         format!("{}-express", self.directory).into()
     }
 
+    /// The path of the file that announces the use of that file.
+    pub(super) fn express_announcement_path(&self) -> Path {
+        format!("{}-uses-express", self.directory).into()
+    }
+
     /// The path of a file of this journal.
     pub(super) fn path(&self, name: &str) -> Path {
         format!("{}/{name}", self.directory).into()

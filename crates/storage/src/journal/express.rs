@@ -7,27 +7,25 @@
 //! Two rules keep each group's log whole. A record is copied only if all earlier ones of its group are durable or
 //! precede it in the same write. And a block is reused only once the journal durably has its records.
 //!
-//! Its writes have the journal's format, with another salt, a chain of their own, and gaps in the sequences. Each
-//! block starts with a tag, so that recovery cannot take a client's payload for the start of a write.
+//! The file is announced before its first write, so that recovery notices its loss.
+
+pub(super) mod format;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
-use super::format::{self, BLOCK_BYTES, WRITE_HEADER_BYTES, WriteHeader};
-use super::layout::{Pending, lay_out};
+use self::format::{Announcement, CONTENT_BYTES, Link, WRITE_BLOCKS_MAX, unused_blocks, write_bytes};
+use super::format::{WRITE_HEADER_BYTES, express_salt};
+use super::layout::Pending;
 use super::{JournalConfig, RecordKind, Sequence};
 use crate::disk::{DiskResult, FileOp, Path};
 
 /// The ring's size, unless the journal's files are smaller.
 pub(super) const FILE_BYTES: u64 = 1 << 20;
-/// The tag of a write's first block. That of the others is 0.
-pub(super) const FIRST_BLOCK: u8 = 1;
-/// The bytes of a block after its tag.
-pub(super) const CONTENT_BYTES: usize = BLOCK_BYTES - 1;
 /// The most records of one write, in bytes. A group with more waiting writes in bulk itself.
-const RECORDS_BYTES: usize = 8 * CONTENT_BYTES - WRITE_HEADER_BYTES;
+const RECORDS_BYTES: usize = WRITE_BLOCKS_MAX * CONTENT_BYTES - WRITE_HEADER_BYTES;
 /// A journal or a group counts as writing in bulk for this long afterwards.
 const BULK_MS: u64 = 100;
 /// A write is bulk if its large records add up to this many times the size of a small one.
@@ -49,9 +47,11 @@ struct Run {
 /// The state of the file.
 #[derive(Debug)]
 enum State {
-    /// It has to be filled with zeros first, at this time or later.
+    /// It has to be created first, at this time or later.
     Unprepared(MonoTime),
     Preparing,
+    Unannounced,
+    Announcing,
     Idle,
     /// With each group's last record in the write.
     Writing(Vec<(GroupId, Sequence)>),
@@ -61,8 +61,9 @@ enum State {
 #[derive(Debug)]
 pub struct Express {
     path: Path,
+    announcement_path: Path,
+    announcement: Announcement,
     salt: u32,
-    file_bytes: u64,
     /// The largest record that is copied; `None` if none is.
     small_bytes: Option<usize>,
     state: State,
@@ -77,17 +78,21 @@ pub struct Express {
     runs: BTreeMap<GroupId, Run>,
     /// The position of the next write. Positions grow through the laps of the ring.
     head: u64,
+    /// The link of the previous write.
+    previous: Link,
     /// The position and the last record of each write that recovery may need, oldest first.
     needed: VecDeque<(u64, u64)>,
 }
 
 impl Express {
-    /// The records after `synced` and up to `recovered` are durable only in the file, as recovery has found it.
-    pub(super) fn new(config: &JournalConfig, synced: u64, recovered: u64) -> Self {
+    /// The file that recovery has found stays until this incarnation has made the record `first` durable. It may have the
+    /// only copy of the records up to there, or be the only evidence of a loss.
+    pub(super) fn new(config: &JournalConfig, epoch: u64, synced: u64, first: u64) -> Self {
         Self {
             path: config.express_path(),
-            salt: format::express_salt(&config.identity),
-            file_bytes: FILE_BYTES.min(config.file_bytes),
+            announcement_path: config.express_announcement_path(),
+            announcement: Announcement { epoch, file_bytes: FILE_BYTES.min(config.file_bytes) },
+            salt: express_salt(&config.identity),
             small_bytes: None,
             state: State::Unprepared(MonoTime::default()),
             synced,
@@ -96,7 +101,8 @@ impl Express {
             bulk_groups: FxHashMap::default(),
             runs: BTreeMap::new(),
             head: 0,
-            needed: VecDeque::from_iter((recovered > synced).then_some((0, recovered))),
+            previous: Link::default(),
+            needed: VecDeque::from([(0, first)]),
         }
     }
 
@@ -173,6 +179,10 @@ impl Express {
         self.small_bytes?;
         match self.state {
             State::Unprepared(_) if !self.due().is_empty() => self.prepare(now),
+            State::Unannounced => {
+                self.state = State::Announcing;
+                Some(FileOp::Replace { path: self.announcement_path.clone(), pieces: vec![self.announcement.encode()] })
+            }
             State::Idle => self.start_write(),
             _ => None,
         }
@@ -185,7 +195,10 @@ impl Express {
             return None;
         }
         self.state = State::Preparing;
-        Some(FileOp::Zero { path: self.path.clone(), bytes: self.file_bytes, written: true })
+        self.head = 0;
+        self.previous = Link::default();
+        let blocks = unused_blocks(self.announcement.file_bytes as usize);
+        Some(FileOp::Replace { path: self.path.clone(), pieces: vec![blocks.into()] })
     }
 
     /// The sizes and groups of the runs that the next write takes. The smallest ones go first.
@@ -204,7 +217,7 @@ impl Express {
     fn start_write(&mut self) -> Option<FileOp> {
         let due = Some(self.due()).filter(|due| !due.is_empty())?;
         let length = WRITE_HEADER_BYTES + due.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        let bytes = length.div_ceil(CONTENT_BYTES) * BLOCK_BYTES;
+        let bytes = write_bytes(length);
         let position = self.place(bytes as u64)?;
         let mut records = Vec::new();
         let mut copied = Vec::with_capacity(due.len());
@@ -214,31 +227,29 @@ impl Express {
             run.bytes = 0;
             copied.push((group, Sequence(run.last)));
         }
-        let offset = position % self.file_bytes;
-        let header = WriteHeader {
-            // It keeps the records of an earlier lap from completing a torn write.
-            chain: (position / BLOCK_BYTES as u64) as u32,
-            block: (offset / BLOCK_BYTES as u64) as u32,
-            ..WriteHeader::default()
+        let link = Link {
+            position,
+            previous: self.previous.position,
+            last: copied.iter().map(|(_, last)| last.0).fold(0, u64::max),
+            earlier_last: self.previous.last.max(self.previous.earlier_last),
+            synced: self.synced,
         };
-        let content = lay_out(header, self.salt, records).pieces.concat();
-        let mut blocks = vec![0; bytes];
-        blocks[0] = FIRST_BLOCK;
-        for (block, part) in blocks.chunks_mut(BLOCK_BYTES).zip(content[..length].chunks(CONTENT_BYTES)) {
-            block[1..=part.len()].copy_from_slice(part);
-        }
+        self.previous = link;
         self.head = position + bytes as u64;
-        self.needed.push_back((position, copied.iter().map(|(_, last)| last.0).fold(0, u64::max)));
+        self.needed.push_back((position, link.last));
         self.state = State::Writing(copied);
-        Some(FileOp::Overwrite { path: self.path.clone(), offset, pieces: vec![blocks.into()] })
+        let file_bytes = self.announcement.file_bytes;
+        let pieces = vec![link.write(file_bytes, self.salt, records, length)];
+        Some(FileOp::Overwrite { path: self.path.clone(), offset: position % file_bytes, pieces })
     }
 
     /// The position for a write, which does not wrap around. `None`: the ring is full.
     fn place(&self, bytes: u64) -> Option<u64> {
-        let fits = self.head % self.file_bytes + bytes <= self.file_bytes;
-        let position = if fits { self.head } else { self.head.next_multiple_of(self.file_bytes) };
+        let file_bytes = self.announcement.file_bytes;
+        let fits = self.head % file_bytes + bytes <= file_bytes;
+        let position = if fits { self.head } else { self.head.next_multiple_of(file_bytes) };
         let oldest = self.needed.front().map_or(position, |(oldest, _)| *oldest);
-        (position + bytes - oldest <= self.file_bytes).then_some(position)
+        (position + bytes - oldest <= file_bytes).then_some(position)
     }
 
     /// Completes the operation, and returns the record up to which each of its groups is now durable. After an error,
@@ -248,7 +259,11 @@ impl Express {
     /// If no operation is in flight.
     pub fn finished(&mut self, result: DiskResult<()>, now: MonoTime) -> DiskResult<Vec<(GroupId, Sequence)>> {
         let copied = match std::mem::replace(&mut self.state, State::Idle) {
-            State::Preparing => Vec::new(),
+            State::Preparing => {
+                self.state = State::Unannounced;
+                Vec::new()
+            }
+            State::Announcing => Vec::new(),
             State::Writing(copied) => copied,
             state => panic!("an operation on the express file ended in the state {state:?}"),
         };
@@ -282,12 +297,13 @@ impl Express {
         }
         assert!(
             needed.iter().is_sorted_by_key(|(position, _)| *position)
-                && needed.iter().all(|(position, last)| position <= head && *last < next),
+                && needed.iter().all(|(position, last)| position <= head && *last <= next),
             "express: needed writes are in order, before position {head} and record {next}: {needed:?}"
         );
         if let Some((position, last)) = needed.front() {
             assert!(last > synced, "express: a write is needed only until it is durable: {last}, synced {synced}");
-            assert!(head - position <= self.file_bytes, "express: no needed write is overwritten: {position}, {head}");
+            let file_bytes = self.announcement.file_bytes;
+            assert!(head - position <= file_bytes, "express: no needed write is overwritten: {position}, {head}");
         }
     }
 }

@@ -275,6 +275,12 @@ impl RecordHeader {
         };
         Some((header, crc))
     }
+
+    /// The difference between the checksum of a header's bytes and the one that they store.
+    pub(super) fn syndrome(mut header: &[u8], chain: u32) -> u32 {
+        let crc = header.get_u32_le();
+        crc32c::crc32c_append(chain, header) ^ crc
+    }
 }
 
 /// The size in a write of a record with this body size.

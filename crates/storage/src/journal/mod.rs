@@ -33,7 +33,10 @@ pub use files::Purpose;
 pub use format::{BLOCK_BYTES, FORMAT_VERSION, RECORD_HEADER_BYTES, WRITE_HEADER_BYTES};
 pub use layout::DueRecord;
 pub use outcome::{AppendRefused, JournalCounters, Poison};
-pub use recovery::{Cut, Damage, Lost, Position, Recovered, RecoveredRecord, RecoveryError, SuspectGroups, recover};
+pub use recovery::{
+    Cut, Damage, Doubt, Examined, Lost, Position, Recovered, RecoveredRecord, RecoveryError, SuspectGroups, examine,
+    recover,
+};
 pub use write::{JournalWrite, OpenFile};
 pub use writer::JournalWriter;
 

@@ -2,12 +2,14 @@
 //! result.
 //!
 //! It runs synchronously over a [`Disk`]. Afterwards every returned record is durable, truncated data can never become
-//! valid again, and a second recovery returns the same records. Each confirmed record is either returned or reported as
-//! [`Damage`].
+//! valid again, and a second recovery returns the same records. Each confirmed record is either returned, or reported as
+//! [`Damage`] or a [`Doubt`].
 
+mod doubt;
 mod error;
 mod express;
 mod inventory;
+mod remains;
 mod repair;
 mod rewrite_last;
 mod scan;
@@ -20,10 +22,13 @@ use std::fmt;
 use bytes::Bytes;
 use lockgate_wire::{GroupId, ReplicaId};
 
+pub use doubt::Doubt;
 pub use error::{Damage, Lost, RecoveryError};
-use inventory::FoundFile;
+use express::Ring;
+use inventory::{FoundFile, Inventory};
 pub(super) use scan::{RecordsFault, records as records_of};
 pub use suspects::SuspectGroups;
+use walk::{LogEnd, Walk};
 
 use super::files::{InUse, RESERVE_FILES};
 use super::{JournalConfig, RecordKind, Sequence, format};
@@ -141,7 +146,7 @@ impl Position {
     }
 }
 
-/// A torn tail that recovery zeroed, or a file that it removed. It held no confirmed record.
+/// A torn tail that recovery zeroed, or a file that it removed. It held no confirmed record, unless it is in [`Doubt`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cut {
     /// The file.
@@ -191,10 +196,58 @@ pub fn recover(
     config: &JournalConfig,
     record: &mut dyn FnMut(RecoveredRecord),
 ) -> Result<Recovered, RecoveryError> {
+    examine(disk, config, record)?.repair()
+}
+
+/// A journal that has been read, and not changed yet.
+pub struct Examined<'a> {
+    disk: &'a dyn Disk,
+    config: &'a JournalConfig,
+    inventory: Inventory,
+    walk: Walk<'a>,
+    end: LogEnd,
+    ring: Option<Ring>,
+    rescued: Vec<RecoveredRecord>,
+    /// The writes that the repair erases, although they may have been confirmed. No later recovery finds them again, so
+    /// the caller has to store what it needs of them first.
+    pub doubts: Vec<Doubt>,
+}
+
+impl Examined<'_> {
+    /// The second half of [`recover`].
+    pub fn repair(self) -> Result<Recovered, RecoveryError> {
+        repair_examined(self)
+    }
+}
+
+/// The first half of [`recover`], which passes all records.
+pub fn examine<'a>(
+    disk: &'a dyn Disk,
+    config: &'a JournalConfig,
+    record: &mut dyn FnMut(RecoveredRecord),
+) -> Result<Examined<'a>, RecoveryError> {
     config.validate()?;
     let inventory = inventory::take(disk, config)?;
-    let mut walk = walk::Walk::new(disk, config, record);
-    let end = walk.all(&inventory)?;
+    let mut ring = Ring::read(disk, config)?;
+    let mut walk = Walk::new(disk, config, ring.as_ref().map_or(0, |ring| ring.declared(inventory.epoch())));
+    let end = walk.all(&inventory, record)?;
+    let mut doubts = Vec::new();
+    let kept = inventory.files.len() - end.removed(&inventory).count();
+    if let Some((index, offset, chain)) = walk.chain_end
+        && index + 1 == kept
+        && walk.end_mark != Some(index)
+        && !walk.ends_in_gap
+        && let Some(mut doubt) = doubt::of_tail(&inventory::view(disk, config, &inventory.files[index]), offset, chain)?
+    {
+        doubt.groups.take_if(|_| kept < inventory.files.len());
+        doubts.push(doubt);
+    }
+    let rescued = ring.as_mut().map_or(Ok(Vec::new()), |ring| ring.examine(&mut walk, &mut doubts, record))?;
+    Ok(Examined { disk, config, inventory, walk, end, ring, rescued, doubts })
+}
+
+fn repair_examined(examined: Examined<'_>) -> Result<Recovered, RecoveryError> {
+    let Examined { disk, config, inventory, mut walk, end, ring, rescued, .. } = examined;
     let is_damaged = !walk.damages.is_empty();
     // Keep an unused file that continues the sequence: it may be the evidence of the damage before it.
     let is_next = inventory.unused.as_ref().is_some_and(|unused| unused.first_sequence == walk.expected);
@@ -239,7 +292,7 @@ pub fn recover(
     } else {
         None
     };
-    let rescued = express::recover(disk, config, &mut walk, &mut cuts)?;
+    ring.map_or(Ok(()), |ring| ring.repair(disk, walk.ends_in_gap, &mut cuts))?;
     let is_last = |file: usize| file + 1 == inventory.files.len();
     let mut files = in_use(kept.iter().chain(unused), walk.expected);
     // A rewritten file has the configured size, whatever that of the file it replaced.

@@ -120,7 +120,7 @@ impl JournalWriter {
         let pending = VecDeque::from_iter(position.rescued.into_iter().map(Pending::rescued));
         let last = recovered + pending.len() as u64;
         Self {
-            express: Express::new(&config, recovered, last),
+            express: Express::new(&config, position.epoch, recovered, last.max(recovered + 1)),
             target_bytes: usize::MAX,
             salt: format::salt(&config.identity, config.kind),
             files: Files::new(&config, position.files, position.needed, position.gap_in),

@@ -49,6 +49,11 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
+    /// The last incarnation that has opened a file; 0 if none has.
+    pub(super) fn epoch(&self) -> u64 {
+        self.files.iter().filter_map(|file| file.header.as_ref()).map(|(header, _)| header.epoch).max().unwrap_or(0)
+    }
+
     /// The next file's first sequence; unlimited for the last file.
     pub(super) fn limit(&self, index: usize) -> u64 {
         self.files.get(index + 1).map_or(u64::MAX, |next| next.first_sequence)

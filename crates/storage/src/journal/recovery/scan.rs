@@ -31,7 +31,7 @@ pub(super) struct FileView<'a> {
 
 impl FileView<'_> {
     /// The write header at `offset`, unless it is misplaced or a stale one from before the file was recycled.
-    fn header_of(&self, bytes: &[u8], offset: u64) -> Option<WriteHeader> {
+    pub(super) fn header_of(&self, bytes: &[u8], offset: u64) -> Option<WriteHeader> {
         let header = WriteHeader::decode(bytes, self.salt)?;
         let ours = header.file_sequence == self.file_sequence
             && self.epoch.is_none_or(|epoch| header.epoch == epoch)

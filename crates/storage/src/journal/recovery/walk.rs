@@ -1,8 +1,8 @@
 //! Follows the CRC chain through all files, and classifies each break as the end, a torn tail, or damage.
 //!
 //! One rule decides. A record that a later write or header declares synced was confirmed, so its absence is damage. Any
-//! other record was never confirmed, and may be truncated. A synced journal's writes declare the records of the
-//! finished ones; a buffered journal's declare those that a sync has covered.
+//! other record may be truncated, and `doubt` decides whether it can have been confirmed. A synced journal's writes
+//! declare the records of the finished ones; a buffered journal's declare those that a sync has covered.
 //!
 //! After damage the walk resumes at the next valid write, whose header can be verified alone. [`SuspectGroups`] tracks
 //! the consequences for the groups.
@@ -24,10 +24,12 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 /// The most damage sites that are reported. Further ones still take effect.
 const REPORTED_DAMAGES_MAX: usize = 16;
 
+/// The receiver of the valid records.
+type Emit<'a> = &'a mut dyn FnMut(RecoveredRecord);
+
 pub(super) struct Walk<'a> {
     disk: &'a dyn Disk,
     config: &'a JournalConfig,
-    record: &'a mut dyn FnMut(RecoveredRecord),
     /// The next record's number.
     pub(super) expected: u64,
     pub(super) counters: BTreeMap<GroupId, u64>,
@@ -52,6 +54,8 @@ pub(super) struct Walk<'a> {
     pub(super) suspects: SuspectGroups,
     /// The last file in which records are missing; 0 if there is none.
     pub(super) gap_in: u64,
+    /// The number of the last file that the walk has reached.
+    last_file: u64,
     /// Whether no write follows the last missing records.
     pub(super) ends_in_gap: bool,
     /// Writes that are not declared synced yet.
@@ -138,15 +142,11 @@ enum Decision {
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(
-        disk: &'a dyn Disk,
-        config: &'a JournalConfig,
-        record: &'a mut dyn FnMut(RecoveredRecord),
-    ) -> Self {
+    /// `declared` is the last record that another file declares synced.
+    pub(super) fn new(disk: &'a dyn Disk, config: &'a JournalConfig, declared: u64) -> Self {
         Self {
             disk,
             config,
-            record,
             expected: 1,
             counters: BTreeMap::new(),
             records: 0,
@@ -161,22 +161,23 @@ impl<'a> Walk<'a> {
             damages: Vec::new(),
             suspects: SuspectGroups::default(),
             gap_in: 0,
+            last_file: 0,
             ends_in_gap: false,
             unsynced: VecDeque::new(),
-            declared: 0,
+            declared,
         }
     }
 
     /// Emits every valid record.
-    pub(super) fn all(&mut self, inventory: &Inventory) -> Result<LogEnd, RecoveryError> {
+    pub(super) fn all(&mut self, inventory: &Inventory, record: Emit<'_>) -> Result<LogEnd, RecoveryError> {
         let files = &inventory.files;
         self.expected = files.first().map_or(1, |file| file.first_sequence);
-        self.epoch =
-            files.iter().filter_map(|file| file.header.as_ref()).map(|(header, _)| header.epoch).max().unwrap_or(0);
+        self.epoch = inventory.epoch();
         self.oldest_needed = inventory.needed;
         let (mut index, mut begin) = (0, 0);
         let mut tail = None;
         while let Some(file) = files.get(index) {
+            self.last_file = file.number;
             if let Some((header, _)) = &file.header {
                 self.now_needed(header.oldest_file);
                 self.now_synced(header.synced);
@@ -192,7 +193,7 @@ impl<'a> Walk<'a> {
             if let Some((offset, what)) = &file.fault {
                 self.damaged(&file.path, *offset, what.clone(), Lost::Nothing);
             }
-            match self.file(inventory, index)? {
+            match self.file(inventory, index, record)? {
                 Next::File => index += 1,
                 Next::Needed(needed) => {
                     self.restart_at(&files[needed]);
@@ -219,10 +220,10 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads one whole file, skipping damage.
-    fn file(&mut self, inventory: &Inventory, index: usize) -> Result<Next, RecoveryError> {
+    fn file(&mut self, inventory: &Inventory, index: usize, record: Emit<'_>) -> Result<Next, RecoveryError> {
         let file = &inventory.files[index];
         let mut stop = match &file.header {
-            Some((_, chain)) => self.follow(inventory, index, BLOCK, *chain)?,
+            Some((_, chain)) => self.follow(inventory, index, BLOCK, *chain, record)?,
             None => Stop { offset: BLOCK, why: "no valid write".into(), behind: BLOCK, chain: Chain::Unknown },
         };
         loop {
@@ -238,7 +239,7 @@ impl<'a> Walk<'a> {
                 }
             };
             let Some((offset, chain)) = place else { return Ok(Next::File) };
-            stop = self.follow(inventory, index, offset, chain)?;
+            stop = self.follow(inventory, index, offset, chain, record)?;
         }
     }
 
@@ -273,6 +274,7 @@ impl<'a> Walk<'a> {
         index: usize,
         mut offset: u64,
         mut chain: u32,
+        record: Emit<'_>,
     ) -> Result<Stop, RecoveryError> {
         let file = &inventory.files[index];
         let limit = inventory.limit(index);
@@ -289,7 +291,8 @@ impl<'a> Walk<'a> {
                     (why, BLOCK, Chain::Contradicted)
                 }
                 Found::Write(header, records, after) => {
-                    self.take(index, file, offset, &header, records);
+                    self.take(index, file, offset, &header, &records);
+                    records.into_iter().for_each(&mut *record);
                     chain = after;
                     offset += header.padded_bytes();
                     continue;
@@ -303,14 +306,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn take(
-        &mut self,
-        index: usize,
-        file: &FoundFile,
-        offset: u64,
-        header: &WriteHeader,
-        records: Vec<RecoveredRecord>,
-    ) {
+    fn take(&mut self, index: usize, file: &FoundFile, offset: u64, header: &WriteHeader, records: &[RecoveredRecord]) {
         records.iter().for_each(|record| self.count(&file.path, offset, record));
         self.now_needed(header.oldest_file);
         self.epoch = self.epoch.max(header.epoch);
@@ -326,7 +322,6 @@ impl<'a> Walk<'a> {
             bytes: header.padded_bytes(),
             last: self.expected - 1,
         });
-        records.into_iter().for_each(&mut *self.record);
     }
 
     /// Whether a record of the express file comes after all of its group's records in the journal.
@@ -339,16 +334,32 @@ impl<'a> Walk<'a> {
     ///
     /// They get the next sequences, which are at most their old ones, and keep their counters. So every later recovery
     /// takes exactly those that the journal has not got by then, and reaches the same verdict on a group with a gap.
-    pub(super) fn rescue(&mut self, mut found: Vec<(u64, RecoveredRecord)>) -> Vec<RecoveredRecord> {
+    pub(super) fn rescue(&mut self, mut found: Vec<(u64, RecoveredRecord)>, emit: Emit<'_>) -> Vec<RecoveredRecord> {
         let path = self.config.express_path();
         for (sequence, (offset, record)) in (self.expected..).zip(&mut found) {
             record.sequence = Sequence(sequence);
             self.count(&path, *offset, record);
             self.records += 1;
             self.bytes += record.body.len() as u64;
-            (self.record)(record.clone());
+            emit(record.clone());
         }
         found.into_iter().map(|(_, record)| record).collect()
+    }
+
+    /// Notes that another file has lost an unknown number of records that follow the journal's.
+    pub(super) fn lose_end(&mut self, file: &Path, offset: u64, what: String) {
+        self.damaged(file, offset, what, Lost::From(Sequence(self.expected)));
+        self.skip_gap(self.last_file, None);
+    }
+
+    /// Continues at the record `next`, after a gap in this file.
+    fn skip_gap(&mut self, file: u64, next: Option<u64>) {
+        self.suspects.gap();
+        self.gap_in = file;
+        self.ends_in_gap = true;
+        // If the number of lost records is unknown, skip one so that the next recovery finds a gap too.
+        self.expected = next.unwrap_or(self.expected + 1);
+        self.end_mark = None;
     }
 
     /// Follows the counter of the record's group.
@@ -477,12 +488,7 @@ impl<'a> Walk<'a> {
             }
         }
         if lost != Lost::Nothing {
-            self.suspects.gap();
-            self.gap_in = file.number;
-            self.ends_in_gap = true;
-            // If the number of lost records is unknown, skip one so that the next recovery finds a gap too.
-            self.expected = next.unwrap_or(first + 1);
-            self.end_mark = None;
+            self.skip_gap(file.number, next);
         }
         Ok(resumed.map(|(at, header)| (at, header.chain)))
     }

@@ -15,7 +15,8 @@ fn beside_bulk() -> (Rig, JournalWrite) {
     rig.append(1, BULK);
     let bulk = rig.writer.start_write(rig.now).unwrap();
     rig.append(2, 10);
-    assert_eq!([copy(&mut rig), copy(&mut rig)], [vec![], vec![2]]);
+    // The file is created and announced first.
+    assert_eq!([(); 3].map(|()| copy(&mut rig)), [vec![], vec![], vec![2]]);
     (rig, bulk)
 }
 
@@ -75,16 +76,44 @@ fn a_failed_write_keeps_the_earlier_ones_until_the_journal_has_their_records() {
 }
 
 #[test]
-fn a_damaged_write_before_another_of_its_group_makes_only_that_group_suspect() {
-    let (mut rig, _) = beside_bulk();
-    [2, 3].into_iter().for_each(|group| _ = rig.append(group, 10));
-    assert_eq!(copy(&mut rig), [2, 3]);
-    rig.flip(&rig.config.express_path(), 70);
-    let (mut rig, first) = rig.restart();
-    rig.write();
-    for found in [first, rig.recover().unwrap()] {
-        assert_eq!([2, 3].map(|group| found.recovered.suspects.is_suspect(GroupId(group))), [true, false]);
+fn the_loss_of_a_finished_write_is_damage_at_every_start() {
+    let hurts: [fn(&Rig, &str); 5] = [
+        |rig, path| rig.disk.remove(path).unwrap(),
+        |rig, path| rig.change(path, |bytes| bytes.fill(0)),
+        |rig, path| rig.change(path, |bytes| bytes.truncate(BLOCK_BYTES)),
+        |rig, path| rig.change(path, |bytes| bytes.copy_within(2 * BLOCK_BYTES..3 * BLOCK_BYTES, 0)),
+        |rig, path| rig.flip(path, 70),
+    ];
+    for (number, hurt) in hurts.into_iter().enumerate() {
+        let (mut rig, _) = beside_bulk();
+        rig.append(3, 10);
+        assert_eq!(copy(&mut rig), [3]);
+        hurt(&rig, &rig.config.express_path());
+        let (mut rig, first) = rig.restart();
+        rig.write_blocks(4, 1);
+        for found in [first, rig.recover().unwrap()] {
+            assert!(found.recovered.suspects.is_suspect(GroupId(2)), "damage {number}");
+        }
     }
+}
+
+#[test]
+fn a_damaged_last_write_puts_its_groups_in_doubt() {
+    let (rig, _) = beside_bulk();
+    rig.flip(&rig.config.express_path(), (1 + WRITE_HEADER_BYTES + RECORD_HEADER_BYTES) as u64);
+    let [doubt] = &rig.doubts()[..] else { panic!("{:?}", rig.doubts()) };
+    assert_eq!((&doubt.groups, doubt.corrupt.is_some()), (&Some([GroupId(2)].into()), true));
+    assert_eq!(rig.recover().unwrap().recovered.damages, []);
+}
+
+#[test]
+fn a_write_proves_that_the_journal_had_finished_earlier_ones() {
+    let (mut rig, bulk) = beside_bulk();
+    rig.writer.finished(bulk.execute(&rig.disk), rig.now).unwrap();
+    rig.append(3, 10);
+    assert_eq!(copy(&mut rig), [3]);
+    rig.change(&bulk.path, |bytes| bytes[bulk.offset as usize..].fill(0));
+    assert!(rig.recover().unwrap().recovered.suspects.is_suspect(GroupId(1)));
 }
 
 #[test]
@@ -101,7 +130,7 @@ fn no_payload_starts_a_block() {
     (0..10).for_each(|_| _ = rig.writer.append(draft(2, vec![1; 900])).unwrap());
     assert_eq!(copy(&mut rig), [2]);
     let file = rig.disk.file(&rig.config.express_path()).unwrap();
-    assert_eq!(Vec::from_iter(file.into_iter().step_by(BLOCK_BYTES).take(4)), [1, 1, 0, 0]);
+    assert_eq!(Vec::from_iter(file.into_iter().step_by(BLOCK_BYTES).take(4)), [1, 1, 2, 2]);
     assert_eq!(count(&rig.recover().unwrap(), 2), 12);
 }
 

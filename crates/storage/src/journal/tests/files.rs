@@ -334,7 +334,7 @@ fn at_the_bound_no_file_is_made_or_kept_that_the_write_which_frees_one_does_not_
 }
 
 /// A journal whose next file is recycled.
-fn reusing(kind: JournalKind) -> Rig {
+pub(super) fn reusing(kind: JournalKind) -> Rig {
     let mut rig = bounded(kind);
     fill(&mut rig, 3);
     while rig.writer.needs_sync() {
@@ -352,7 +352,7 @@ fn reusing(kind: JournalKind) -> Rig {
 }
 
 /// Writes until the freed file is opened.
-fn open_reused(rig: &mut Rig) -> JournalWrite {
+pub(super) fn open_reused(rig: &mut Rig) -> JournalWrite {
     loop {
         let write = rig.write_blocks(1, 1);
         if let Some(open) = &write.open {

@@ -3,6 +3,7 @@
 mod crash;
 mod crash_disk;
 mod damage;
+mod doubt;
 mod express;
 mod files;
 mod format;
@@ -161,6 +162,10 @@ impl Rig {
 
     fn recover(&self) -> Result<Found, RecoveryError> {
         recover_all(&self.disk, &self.config)
+    }
+
+    fn doubts(&self) -> Vec<Doubt> {
+        examine(&self.disk, &self.config, &mut |_| {}).unwrap().doubts
     }
 
     /// The first damage that recovery reports.
