@@ -22,6 +22,11 @@ pub struct Configuration {
 }
 
 impl Configuration {
+    /// Whether this replica commits without any other, although there may be learners.
+    pub fn is_only_voter(&self, replica: ReplicaId) -> bool {
+        self.voters == [replica] && self.voters_outgoing.iter().all(|voter| *voter == replica)
+    }
+
     /// A single voter and no other member.
     pub fn sole(replica: ReplicaId) -> Self {
         Self { voters: vec![replica], ..Self::default() }

@@ -121,11 +121,23 @@ pub enum Damage {
         /// The term of the leader's entry.
         theirs: Term,
     },
+    /// The leader was elected without this replica, by one in doubt, and has another entry at this index.
+    PassedOver {
+        /// The index.
+        index: LogIndex,
+    },
     /// A committed configuration does not follow the one before.
     Configuration {
         /// The configuration entry.
         index: LogIndex,
     },
+}
+
+impl Damage {
+    /// Whether it may be the other replicas that have lost data.
+    pub fn may_have_only_copy(&self) -> bool {
+        matches!(self, Self::Overwritten { .. } | Self::PassedOver { .. })
+    }
 }
 
 impl fmt::Display for Damage {
@@ -136,6 +148,9 @@ impl fmt::Display for Damage {
             }
             Self::Overwritten { index, ours, theirs } => {
                 write!(f, "committed entry {index} has term {ours} here but term {theirs} on the leader")
+            }
+            Self::PassedOver { index } => {
+                write!(f, "the leader lacks entry {index}, and was elected by a replica that may have lost it")
             }
             Self::Configuration { index } => {
                 write!(f, "the configuration in entry {index} does not follow from the previous one")

@@ -73,7 +73,7 @@ pub enum Event {
     /// This replica lost acknowledged data and stops participating: permanently, if other replicas have the data. A
     /// replica with a new id must replace it.
     ///
-    /// After [`Damage::Overwritten`] it may be the leader that lost data. The replica then only withdraws, so that a
+    /// If it [may have the only copy](Damage::may_have_only_copy), the replica only withdraws, so that a
     /// restart still opens it, until the engine has preserved its data and calls
     /// [`Host::retire_as_lost`](crate::Host::retire_as_lost).
     Damaged {

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use lockgate_storage::journal::{AppendRefused, JournalKind, Sequence};
 use lockgate_wire::replication::Position;
-use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
+use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
 use crate::election::timeout_ticks;
 use crate::host::Append;
@@ -18,6 +18,7 @@ use crate::message::{self, Piggyback};
 use crate::{Configuration, Damage, ProposeError, Proposed, TERM_MAX};
 
 mod candidacy;
+mod doubt;
 mod durability;
 mod events;
 mod followers;
@@ -41,6 +42,8 @@ mod transfer;
 
 use candidacy::Candidacy;
 pub use candidacy::Eligibility;
+pub(crate) use doubt::Doubt;
+pub use doubt::{DoubtStatus, SKIPPED_TERMS};
 use durability::Durability;
 pub use followers::Follower;
 pub use force::bootstrap_snapshot;
@@ -162,6 +165,17 @@ impl Group {
             && raft.raft_log.persisted == raft.raft_log.last_index()
     }
 
+    fn is_in_doubt(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.doubt.is_some())
+    }
+
+    /// Whether this replica has entries that may be committed, from before a replica in doubt gave up waiting for it. A
+    /// committed entry of `term` shows that.
+    pub(crate) fn was_passed_over(&self, term: Term) -> bool {
+        self.records.live.last_written_in().is_some_and(|written_in| term.0 >= written_in.0 + SKIPPED_TERMS)
+            && self.node.last_index().0 > self.node.raft.raft_log.committed
+    }
+
     /// Whether this replica may campaign.
     fn may_campaign(&self) -> bool {
         self.is_settled() && self.node.raft.term < TERM_MAX.0
@@ -241,7 +255,7 @@ impl Group {
     /// Stops participating, because this replica's log cannot be trusted.
     fn retire(&mut self, damage: Damage) {
         self.peers.get_or_insert_default().events.damage = Some(damage);
-        if matches!(damage, Damage::Overwritten { .. }) { self.withdraw() } else { self.retire_as_lost() }
+        if damage.may_have_only_copy() { self.withdraw() } else { self.retire_as_lost() }
     }
 
     /// Stops participating, also after a restart: with this replica's vote, a majority could elect a log that lacks the
@@ -276,6 +290,7 @@ impl Group {
     /// The bytes that another host would have to write, if the group can leave this one.
     pub(crate) fn departure_bytes(&self, confirmed: Confirmed) -> Option<u64> {
         let can_leave = !self.is_retired
+            && !self.is_in_doubt()
             && !self.readies.is_provisional
             && self.durability.may_leave_host(confirmed)
             && self.node.raft.raft_log.unstable_snapshot().is_none()

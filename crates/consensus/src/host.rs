@@ -21,6 +21,7 @@ use crate::{
     RecoveredGroup,
 };
 
+mod doubt;
 mod quiescence;
 mod relocation;
 mod replicas;

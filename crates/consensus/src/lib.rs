@@ -28,7 +28,9 @@ pub use election::{LEASE_MS, TICK_MS};
 pub use entry::{Entry, EntryKind};
 pub use error::{ChangeError, ConsensusError, Damage, ProposeError};
 pub use event::{Event, GroupStatus, Proposed, Role};
-pub use group::{Eligibility, Follower, LARGE_ENTRY_BYTES, UNCOMMITTED_BYTES_MAX, bootstrap_snapshot};
+pub use group::{
+    DoubtStatus, Eligibility, Follower, LARGE_ENTRY_BYTES, SKIPPED_TERMS, UNCOMMITTED_BYTES_MAX, bootstrap_snapshot,
+};
 pub use host::{Append, Host, Laggard, MovingGroup, Nodes};
 pub use live::Base;
 pub use log::RETAINED_BYTES_MAX;

@@ -312,6 +312,12 @@ impl Recovery {
         present.filter_map(|(ids, state)| Some((*ids, state.bootstrap.as_ref()?.1.clone()))).collect()
     }
 
+    /// The term of each group's replica so far.
+    pub fn terms(&self) -> BTreeMap<GroupId, Term> {
+        let present = self.replicas.iter().filter(|(_, state)| !state.removed && !state.is_elsewhere);
+        present.map(|((group, _), state)| (*group, state.hard_state.term.max(SNAPSHOT_TERM))).collect()
+    }
+
     /// Drops a replica that another shard has. The host then has to [disown](crate::Host::disown_replica) it.
     pub fn forget(&mut self, ids: (GroupId, ReplicaId)) {
         self.replicas.remove(&ids);

@@ -7,6 +7,7 @@ use lockgate_wire::replication::Envelope;
 use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
 
 use super::RaftNode;
+use super::doubt::Doubt;
 use super::events::PendingEvents;
 use super::followers::CommitSamples;
 use super::implicit_heartbeat::ImplicitHeartbeat;
@@ -45,6 +46,7 @@ pub(crate) struct Peers {
     /// Messages that are ready to send.
     pub(super) outbox: Vec<Envelope>,
     pub(super) takeover: Option<Takeover>,
+    pub(crate) doubt: Option<Box<Doubt>>,
     pub(super) leading: LeaderState,
 }
 

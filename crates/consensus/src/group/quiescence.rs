@@ -85,6 +85,17 @@ impl Group {
         envelope.to == node.replica && !self.is_retired && follows && has_all && is_settled
     }
 
+    /// Quiesces a follower. Its log equals the leader's, which ends a doubt in a group that has no new entries.
+    pub(crate) fn quiesce_as_follower(&mut self) {
+        self.is_quiesced = true;
+        if let Some(peers) = &mut self.peers {
+            peers.doubt.take_if(|doubt| {
+                doubt.matched(self.node.term());
+                doubt.is_over(&self.node, &self.records.live.configuration)
+            });
+        }
+    }
+
     /// Records a follower's agreement to quiesce. Returns the hosts of all followers that agreed, once only an
     /// unreachable minority is missing.
     pub(crate) fn on_follower_quiesced(

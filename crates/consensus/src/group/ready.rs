@@ -64,6 +64,9 @@ impl Group {
             // A ready without records is persisted as soon as its predecessors are.
             self.settle(confirmed);
         }
+        if let Some(peers) = &mut self.peers {
+            peers.doubt.take_if(|doubt| doubt.is_over(&self.node, &self.records.live.configuration));
+        }
         let group = self.node.group;
         events.extend(self.node.mut_store().take_lagging().map(|to| Event::SnapshotNeeded { group, to }));
         Ok(written)

@@ -44,6 +44,14 @@ impl Group {
         if envelope.to != self.node.replica || !peers.locate(envelope.from, node) {
             return;
         }
+        if let Some(doubt) = &mut peers.doubt {
+            let before = self.node.end();
+            let is_admitted = doubt.admits(&mut self.node, &self.records.live.configuration, &envelope, peers.now);
+            self.stepped(before);
+            if !is_admitted {
+                return;
+            }
+        }
         match self.admit(&mut envelope) {
             // While a leader's own term is being replicated, no derived state can change without the standing.
             Ok(true) if self.records.written_in.0 == self.node.raft.term && is_replication(&envelope.message) => {
@@ -82,6 +90,7 @@ impl Group {
                     peers.heard_leader();
                     peers.leaders_commit = *commit;
                     self.node.check_committed(*after, entries)?;
+                    self.check_passed_over(*term, *after, *commit, entries)?;
                 }
             }
             Message::Heartbeat { commit, everywhere, .. } if is_leader => {
@@ -169,13 +178,42 @@ impl Group {
         Ok(true)
     }
 
+    /// Fails if committed entries replace some that an election without this replica may have lost. While they are not
+    /// committed, the group needs this replica, so it has taken part in that election.
+    fn check_passed_over(
+        &self,
+        term: Term,
+        after: Position,
+        commit: LogIndex,
+        entries: &[LogEntry],
+    ) -> Result<(), Damage> {
+        let log = &self.node.raft.raft_log;
+        if after.index.0 >= log.last_index()
+            || !self.was_passed_over(term)
+            || !log.match_term(after.index.0, after.term.0)
+        {
+            return Ok(());
+        }
+        let known = self.node.known_entries(after.index, entries);
+        let index = LogIndex(after.index.0 + 1 + known as u64);
+        let Some(theirs) = entries.get(known).filter(|_| index <= commit && index.0 <= log.last_index()) else {
+            return Ok(());
+        };
+        // A leader of a term in between had every committed entry, and so replaced none.
+        let is_lost = self.was_passed_over(theirs.term) || theirs.term.0 < log.term(index.0).unwrap_or_default();
+        if is_lost { Err(Damage::PassedOver { index }) } else { Ok(()) }
+    }
+
     /// Whether a visit would find nothing to do, and a new message would overtake no other.
     pub(super) fn is_steady(&self) -> bool {
         !(self.scheduled || self.is_quiesced || self.is_retired || self.durability.is_switching())
             && self.records.written_in.0 == self.node.raft.term
             && self.is_settled()
             && self.peers.as_deref().is_some_and(|peers| {
-                peers.outbox.is_empty() && peers.takeover.is_none() && !peers.leading.transfer.is_running()
+                peers.outbox.is_empty()
+                    && peers.takeover.is_none()
+                    && peers.doubt.is_none()
+                    && !peers.leading.transfer.is_running()
             })
     }
 

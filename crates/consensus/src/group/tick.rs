@@ -39,6 +39,11 @@ impl Group {
         let Some(peers) = self.peers.as_mut().filter(|_| !self.is_retired) else { return false };
         (peers.ticks, peers.now) = (peers.ticks + 1, now);
         let takes_over = peers.takeover.is_some();
+        if let Some(doubt) = &peers.doubt {
+            for query in doubt.queries(&self.node, &self.records.live.configuration, peers.ticks) {
+                peers.node_of(query.to).into_iter().for_each(|to| outgoing.entry(to).or_default().push(query.clone()));
+            }
+        }
         // Keepalives go out at the heartbeat rate.
         let is_time = peers.ticks.is_multiple_of(HEARTBEAT_TICKS as u64);
         let keepalive_to = if is_time { sending_leader.or_else(|| self.leader_awaiting_write()) } else { None };

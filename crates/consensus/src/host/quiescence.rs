@@ -203,7 +203,7 @@ impl Host {
         leaders.notices.retain(|(_, woken)| *woken != group);
         leaders.groups.insert(group);
         let response = state.node.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
-        state.is_quiesced = true;
+        state.quiesce_as_follower();
         quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks));
         self.ticking.remove(&group);
         self.outgoing.entry(from).or_default().push(response);
