@@ -164,7 +164,7 @@ pub struct PartitionChange {
     #[prost(uint64, tag = "3")]
     generation: u64,
     /// Always present in a decoded command.
-    #[prost(oneof = "Step", tags = "4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Step", tags = "4, 5, 6, 7, 8, 9, 11")]
     pub step: Option<Step>,
     /// With [`Step::Recover`], the survivor's. Requires [`RECOVERY_OFFSETS`](crate::features::RECOVERY_OFFSETS).
     #[prost(uint64, optional, tag = "10")]
@@ -192,6 +192,9 @@ pub enum Step {
     /// Fences every replica, and continues with an empty one on this node. Requires [`GIVE_UP`](crate::features::GIVE_UP).
     #[prost(uint32, tag = "9")]
     GiveUp(u32),
+    /// The log has lost its fences, and ends at this offset. Requires [`LEVEL_1`](crate::features::LEVEL_1).
+    #[prost(uint64, tag = "11")]
+    LowerFences(u64),
 }
 
 /// See [`Step::Start`]. If the source is the preferred leader, the target succeeds it.

@@ -65,7 +65,7 @@ bodies! {
     Redrive, RedriveOk, Compacted, CacheLimit,
     QuotaUsage, ChangeQuota, ChangeQuotaOk, DescribeQuota, DescribeQuotaOk, CheckQuota, CheckQuotaOk,
     ChangeTransaction, ChangeTransactionOk, ListTransactions, ListTransactionsOk, MarkTransaction, MarkTransactionOk,
-    ListProducers, ListProducersOk, ReadIndex, ReadIndexOk,
+    ListProducers, ListProducersOk, ReadIndex, ReadIndexOk, RewindOffsets, RewindOffsetsOk,
     CheckTopic, CheckTopicOk, Backup, BackupOk, ArchivePartition, ArchivePartitionOk,
     Discard, DiscardOk, ChangeWorkGroup, ChangeWorkGroupOk, ListWorkGroups, ListWorkGroupsOk, OpenGroups, OpenGroupsOk,
     GroupHeartbeat, GroupHeartbeatOk, LeaveGroup, LeaveGroupOk, CommitOffsets, CommitOffsetsOk, DescribeGroup,

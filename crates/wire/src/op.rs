@@ -102,6 +102,8 @@ ops! {
     MeasureLag = 61,
     /// Returns a leader's applied index and bounds to a follower that serves readers.
     ReadIndex = 62,
+    /// Moves the offsets of a coordinator's groups back to where a partition has lost records.
+    RewindOffsets = 63,
     /// Leases messages of a work group once.
     Lease = 64,
     /// Acknowledges, requeues, retries or fails leased messages.

@@ -53,11 +53,14 @@ impl Catalog {
             next.generation = Generation(current.generation.0 + 1);
             let topic = topics.entry(id.topic).or_insert_with(|| TopicView { version, ..TopicView::clone(topic) });
             topic.partitions[id.partition as usize] = Arc::new(next);
-            if matches!(step, Step::GiveUp(_)) {
-                // Readers of later partitions would wait for offsets that this one no longer has.
-                let fences = topic.growths.iter_mut().filter_map(|growth| growth.fences.get_mut(id.partition as usize));
-                fences.for_each(|fence| *fence = Offset(0));
-            }
+            let end = match step {
+                Step::GiveUp(_) => Offset(0),
+                Step::LowerFences(end) => Offset(end),
+                _ => continue,
+            };
+            // Readers of later partitions would wait for offsets that this one no longer has.
+            let fences = topic.growths.iter_mut().filter_map(|growth| growth.fences.get_mut(id.partition as usize));
+            fences.for_each(|fence| *fence = end.min(*fence));
         }
         if topics.is_empty() {
             let message = "the partition has changed meanwhile; check `lockgate cluster status` and retry";
@@ -73,6 +76,7 @@ impl Catalog {
         match step {
             Step::Start(start) => self.start_move(&mut next, start, time)?,
             Step::Advance(()) => advance(&mut next)?,
+            Step::LowerFences(_) => {}
             Step::Cancel(()) => current.adding().map(|_| cancel(&mut next))?,
             Step::Prefer(node) => {
                 current.target().find(|placed| placed.node.0 == node)?;

@@ -206,6 +206,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         See: ListProducers -> ListProducersOk { topic_id: stream_id, partition, };
         ViewCluster: ListProducers -> ListProducersOk { topic_id: groups_id, };
         Internal: MarkTransaction -> MarkTransactionOk { topic_id: stream_id, partition, };
+        Internal: RewindOffsets -> RewindOffsetsOk { topic_id: groups_id, };
         Internal: ReadIndex -> ReadIndexOk { topic_id: stream_id, partition, };
         See: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, };
         Subscribe: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, limit: 1, };

@@ -178,6 +178,7 @@ pub(crate) enum GroupOp {
     Share(ShareGroup),
     /// Its `max_bytes` is within the limits.
     Fetch(lockgate_wire::proto::FetchGroups),
+    Rewind(lockgate_wire::proto::RewindOffsets),
 }
 
 #[derive(Debug)]

@@ -91,6 +91,7 @@ impl Properties {
             | Request::ArchivePartition(_)
             | Request::MarkTransaction(_)
             | Request::ReadIndex(_)
+            | Request::RewindOffsets(_)
             | Request::InspectNode(_) => LOCAL,
             Request::CreateTopic(_)
             | Request::DeleteTopic(_)

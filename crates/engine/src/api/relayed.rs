@@ -62,7 +62,10 @@ impl ControllerRequest {
             return match command {
                 Command::RegisterNode { node, .. } if node == from => Ok(Self::OfNode(command)),
                 Command::ChangeCluster { change: ClusterChange::Partitions(ref all), .. }
-                    if all.changes.iter().all(|change| change.step == Some(Step::Advance(()))) =>
+                    if all
+                        .changes
+                        .iter()
+                        .all(|change| matches!(change.step, Some(Step::Advance(()) | Step::LowerFences(_)))) =>
                 {
                     Ok(Self::OfNode(command))
                 }

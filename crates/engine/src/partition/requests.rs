@@ -259,6 +259,7 @@ impl Partition {
             }
         }
         if is_new {
+            self.stream.loss.note_terms(self.state.term, entry.term);
             (self.state.index, self.state.term) = (entry.index, entry.term);
             self.state.stream.transactions.publish_to(&mut self.log.visibility);
             self.files.checkpoints.applied(bytes);
@@ -409,7 +410,9 @@ impl Partition {
             }
             return reads.ask_leader(env, outbox, &self.replica);
         }
-        self.with_service(env, outbox, raft, |service, leader| service.rpc_done(leader, ticket, outcome));
+        if !self.stream.loss.rewinder.responded(ticket, outcome) {
+            self.with_service(env, outbox, raft, |service, leader| service.rpc_done(leader, ticket, outcome));
+        }
     }
 
     /// A read for a reader ended.

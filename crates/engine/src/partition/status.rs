@@ -23,6 +23,11 @@ impl Partition {
             || self.stream.fencing.is_wanted(&self.replica, &self.state)
     }
 
+    /// Whether it may have lost records, and its log does not say so yet.
+    pub(crate) fn has_unreported_loss(&self) -> bool {
+        self.stream.loss.is_suspected(&self.state.stream)
+    }
+
     pub(crate) fn has_runnable_service(&self) -> bool {
         self.service.as_ref().is_some_and(|service| service.is_runnable())
     }
@@ -58,6 +63,7 @@ impl Partition {
             self.unapplied.deadline(now),
             self.is_paced.then(|| now.plus_ms(PACE_AGAIN_MS)),
             self.stream.fencing.deadline(&self.replica),
+            self.stream.loss.rewinder.deadline(),
             self.replica.mover.deadline(),
         ];
         deadlines.into_iter().flatten().min()

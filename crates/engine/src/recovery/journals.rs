@@ -11,6 +11,7 @@ use lockgate_storage::journal::{self, Damage, JournalKind, Lost, RecordKind, Rec
 use lockgate_storage::segment::{self, Limit, Segments, Survey};
 use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
 
+use super::doubts::{self, Doubts};
 use super::files::{is_being_copied, is_unreadable, segment_config};
 use super::state::Replays;
 use super::{RecoveryError, RecoveryReport, Tag, journal_end, shard_file};
@@ -31,6 +32,7 @@ pub(crate) struct ReadJournals {
     pub(super) disowned: Vec<(GroupId, ReplicaId)>,
     /// Groups that may belong to another shard, each with the reason why that is unknown.
     pub(super) undecided: BTreeMap<GroupId, RecoveryError>,
+    pub(super) doubts: Doubts,
     pub(crate) synced: Recovered,
     pub(crate) buffered: Recovered,
     pub(crate) report: RecoveryReport,
@@ -53,13 +55,14 @@ pub(crate) fn read_journals(
         unidentified_bytes: 0,
         unidentified: None,
         identified: BTreeSet::new(),
+        doubts: Doubts::default(),
     };
     let mut report = RecoveryReport { ended_cleanly: true, ..RecoveryReport::default() };
     let recorded_file = journal_end::check(disk, node, shard)?;
     let synced = journals.recover(node, shard, JournalKind::Synced, &mut report)?;
     journal_end::prepare(disk, node, shard, recorded_file >= synced.position.next_file())?;
     let buffered = journals.recover(node, shard, JournalKind::Buffered, &mut report)?;
-    let Journals { groups, replays, surveyed, marked, .. } = journals;
+    let Journals { groups, replays, surveyed, marked, doubts, .. } = journals;
     let mut read = ReadJournals {
         groups,
         replays,
@@ -67,6 +70,7 @@ pub(crate) fn read_journals(
         marked,
         disowned: Vec::new(),
         undecided: BTreeMap::new(),
+        doubts,
         synced,
         buffered,
         report,
@@ -172,6 +176,7 @@ struct Journals<'a> {
     unidentified: Option<BTreeMap<(GroupId, ReplicaId), (PartitionId, bool)>>,
     /// The caches whose checkpoints have been verified.
     identified: BTreeSet<(GroupId, ReplicaId)>,
+    doubts: Doubts,
 }
 
 impl Journals<'_> {
@@ -184,7 +189,8 @@ impl Journals<'_> {
     ) -> Result<Recovered, RecoveryError> {
         let mut failed = None;
         let disk = self.disk;
-        let recovered = journal::recover(disk, &node.journal(shard, kind), &mut |record| {
+        let config = node.journal(shard, kind);
+        let examined = journal::examine(disk, &config, &mut |record| {
             if failed.is_none() {
                 failed = self.record(kind, record).err();
             }
@@ -192,6 +198,22 @@ impl Journals<'_> {
         if let Some(error) = failed {
             return Err(error);
         }
+        if kind == JournalKind::Synced {
+            self.doubts = Doubts::load(disk, node, shard, || self.groups.terms())?;
+        }
+        // Only other replicas can confirm a write that looks torn. They do not use the buffered journal.
+        let may_have_peers = node.peers.is_some() && kind == JournalKind::Synced;
+        for doubt in examined.doubts.iter().filter(|doubt| doubt.corrupt.is_some() || may_have_peers) {
+            let mut terms = self.groups.terms();
+            terms.retain(|group, _| kind == JournalKind::Synced || self.marked.contains(group));
+            self.doubts.add(doubt, &terms);
+            // On a full disk, the running shard stores them as soon as it can.
+            if let Some(error) = self.doubts.save(node, shard).execute(disk).err().filter(|error| !error.is_full()) {
+                return Err(error.into());
+            }
+            doubts::keep(disk, doubt, report)?;
+        }
+        let recovered = examined.repair()?;
         report.journal_records += recovered.records;
         report.journal_bytes += recovered.bytes;
         // An unused journal counts as cleanly shut down.

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod directories;
+mod doubts;
 mod files;
 mod follower;
 pub(crate) mod journal_end;
@@ -33,6 +34,7 @@ use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, Shard
 pub(crate) use self::catalog::{LostCatalog, Presumed, RecoveredMetadata};
 use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata, remove_demoted};
 use self::directories::ExpectedShards;
+pub(crate) use self::doubts::{Doubts, GroupDoubt};
 pub(crate) use self::files::segment_config;
 use self::files::{Beyond, is_being_copied, recover_files, taken_for_damage};
 pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
@@ -64,6 +66,8 @@ pub struct RecoveredShard {
     pub(crate) expected_shards: ExpectedShards,
     /// Losses in the synced journal, and the groups that they may affect.
     pub(crate) suspect_groups: SuspectGroups,
+    /// The replicas that may have lost a write at the end of a journal.
+    pub(crate) doubts: Doubts,
     /// Partition directories of this shard that no replica belongs to.
     pub(crate) leftover: BTreeMap<PartitionId, Leftover>,
     /// The contradicted data of this shard's partitions.
@@ -421,6 +425,7 @@ pub fn recover(
         disowned: read.disowned,
         expected_shards,
         suspect_groups: read.synced.suspects,
+        doubts: read.doubts,
         leftover,
         set_aside,
         report: read.report,

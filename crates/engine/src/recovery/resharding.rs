@@ -13,7 +13,7 @@ use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, Position, Rec
 use lockgate_wire::{PartitionId, ShardId};
 
 use super::offline::{OfflineJournal, WriteError};
-use super::{RecoveredFiles, RecoveredPartition, RecoveryError, Tag, journal_end, recover};
+use super::{Doubts, RecoveredFiles, RecoveredPartition, RecoveryError, Tag, journal_end, recover};
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::config::{NodeConfig, journal_set_of, partition_directory};
 
@@ -166,6 +166,7 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
     let mut new = (0..to.shards).map(make).collect::<Result<Vec<_>, _>>()?;
     let (mut moved, mut removed) = (Moved::default(), BTreeSet::new());
     let mut cut_off: BTreeMap<ShardId, Draft> = BTreeMap::new();
+    let mut doubts = Doubts::default();
     for shard in (0..from.shards).map(ShardId) {
         let recovered =
             recover(disk, from, shard, &Default::default()).map_err(|error| MoveError::Recovery(shard, error))?;
@@ -181,6 +182,7 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         if let Some(id) = recovered.unknown().next().filter(|_| recovered.has_lost_journals()) {
             return Err(MoveError::JournalMissing(shard, id));
         }
+        doubts.merge(recovered.doubts);
         moved.findings.extend(recovered.report.findings);
         moved.findings.extend(recovered.report.damage);
         // A removed replica may now map to any shard, and the catalog at the next startup may still list it.
@@ -211,6 +213,10 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         }
     }
     new.into_iter().try_for_each(|journal| journal.end(Sequence(0)))?;
+    // Each shard drops the groups that it does not have.
+    for shard in (0..to.shards).map(ShardId).filter(|_| !doubts.is_empty()) {
+        doubts.save(to, shard).execute(disk)?;
+    }
     // No log records the power loss yet, so the next startup must detect it from an uncleanly closed buffered journal.
     // The record has no meaning there: it only makes the journal exist.
     for (shard, record) in cut_off {

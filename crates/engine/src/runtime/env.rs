@@ -196,7 +196,7 @@ impl Env {
 
     /// Whether these features may be used.
     pub(crate) fn has_features(&self, features: u64) -> bool {
-        self.node.uses_all_features() || self.features & features == features
+        self.node.uses_all_features() || lockgate_catalog::features::missing(features, self.features) == 0
     }
 
     /// Whether followers serve the readers of streams.

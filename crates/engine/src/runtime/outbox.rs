@@ -288,6 +288,8 @@ pub(crate) enum FileOwner {
     Catalog,
     /// The stored view of the catalog's follower.
     Follower,
+    /// The list of the replicas in doubt.
+    Doubts,
     /// Moving contradicted data aside.
     SetAside,
     /// Checking whether the operator has removed such data.

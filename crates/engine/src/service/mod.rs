@@ -67,7 +67,7 @@ pub(crate) struct State {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18")]
     pub(crate) change: Option<Change>,
 }
 
@@ -119,6 +119,9 @@ pub(crate) enum Change {
     /// Needs the feature [`MIRRORS`](lockgate_catalog::features::MIRRORS).
     #[prost(message, tag = "17")]
     Mirror(lockgate_wire::proto::MirrorProgress),
+    /// No position is stored beyond a loss any more. Needs [`LEVEL_1`](lockgate_catalog::features::LEVEL_1).
+    #[prost(message, tag = "18")]
+    Rewound(()),
 }
 
 impl Change {
@@ -147,7 +150,7 @@ pub(crate) struct Prepared {
     effects: <Cache as Machine>::Effects,
 }
 
-/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15, 17 and 19.
+/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15, 17, 19 and 20.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Chunk {
     #[prost(message, repeated, tag = "10")]

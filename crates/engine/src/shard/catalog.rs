@@ -32,7 +32,12 @@ pub(super) fn relayed_request(
 pub(super) fn contradicted(core: &mut Core, reason: String) {
     let Some(metadata) = core.metadata.as_mut().filter(|metadata| !metadata.controller.is_lost()) else { return };
     let presumed = core.peers.as_ref().and_then(Peers::presumed_catalog);
-    core.replicas.set_aside.keep_catalog(&core.env, presumed.unwrap_or(metadata.controller.catalog()), reason);
+    core.replicas.set_aside.keep_catalog(
+        &core.env,
+        &core.raft,
+        presumed.unwrap_or(metadata.controller.catalog()),
+        reason,
+    );
     core.raft.host.withdraw(METADATA_GROUP);
     metadata.controller.lose(&mut core.outbox, &core.raft);
 }

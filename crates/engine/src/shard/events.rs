@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lockgate_catalog::features;
 use lockgate_catalog::view::{CATALOG, ClusterView};
-use lockgate_consensus::{Damage, Event};
+use lockgate_consensus::Event;
 use lockgate_storage::disk::DiskResult;
 
 use super::{Shard, access, catalog, completions, links};
@@ -62,7 +62,9 @@ impl Shard {
         self.core.outbox.metrics.replication.elections_won +=
             u64::from(serving.is_some() && !self.core.raft.host.is_sole(group));
         let (partition, serving) = if group == METADATA_GROUP {
-            if let Event::Damaged { damage: damage @ Damage::Overwritten { .. }, .. } = event {
+            if let Event::Damaged { damage, .. } = event
+                && damage.may_have_only_copy()
+            {
                 catalog::contradicted(&mut self.core, damage.to_string());
             }
             let Some(metadata) = &mut self.core.metadata else {
@@ -253,6 +255,7 @@ impl Shard {
                 Some(id) => replicas.with(id, |partition| contradiction::rebuild(env, outbox, raft, partition)),
                 None => {}
             },
+            Some(FileOwner::Doubts) => replicas.doubts.saved(&result),
             Some(FileOwner::SetAsideCheck) => replicas.set_aside.removal_checked(outbox, &result),
             Some(FileOwner::Deletion) => {
                 if let Err(error) = result {

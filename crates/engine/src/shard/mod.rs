@@ -61,7 +61,7 @@ use crate::metadata::Metadata;
 use crate::monitor::Monitor;
 use crate::objects::Objects;
 use crate::partition::Completion;
-use crate::partition::replicas::{Replicas, contradiction};
+use crate::partition::replicas::{DoubtWatch, Replicas, contradiction};
 use crate::quota::Quotas;
 use crate::recovery::RecoveredShard;
 use crate::recovery::set_aside::SetAside;
@@ -115,8 +115,10 @@ impl Shard {
             )
         });
         let set_aside = SetAside::new(recovered.set_aside);
-        let mut replicas =
-            Replicas::new(node.limits.tail_bytes_per_shard, recovered.leftover, recovered.suspect_groups, set_aside);
+        let mut doubts = DoubtWatch::new(recovered.doubts);
+        doubts.catalog_opened(&env, &mut outbox, &mut raft);
+        let tail_bytes = node.limits.tail_bytes_per_shard;
+        let mut replicas = Replicas::new(tail_bytes, recovered.leftover, recovered.suspect_groups, set_aside, doubts);
         recovered.disowned.into_iter().for_each(|(group, replica)| raft.host.disown_replica(group, replica));
         replicas.open(&env, &mut outbox, &mut raft, recovered.partitions, recovered.suspects);
         peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
@@ -337,6 +339,7 @@ impl Shard {
             self.core.replicas.advance_transfers(&self.core.env, &mut self.core.outbox);
         }
         if !self.shutdown.has_begun() {
+            self.core.replicas.check_doubts(&self.core.env, &mut self.core.outbox, &mut self.core.raft);
             let mut discarded = self.core.replicas.discard_departed(
                 &self.core.env,
                 &mut self.core.outbox,
@@ -419,6 +422,7 @@ impl Shard {
             self.core.gateway.deadline(now),
             self.core.peers.as_ref().and_then(Peers::deadline),
             self.core.replicas.deadline(),
+            self.core.replicas.doubts.deadline().filter(|_| !is_stopping),
             self.core.relocation.deadline(),
             self.core.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.core.view, is_stopping)),
             self.store.deadline(env, raft, &self.core.replicas, self.may_scrub()),

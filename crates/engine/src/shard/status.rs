@@ -102,6 +102,7 @@ impl HealthReport<'_> {
             self.core.metadata.iter().flat_map(|metadata| metadata.controller.blocked_expansions()).take(NAMED_MAX),
         );
         warnings.extend(self.core.replicas.health().impairments(env));
+        warnings.extend(self.core.replicas.doubts.impairments(env, raft, self.core.replicas.health()));
         let mut all: Vec<_> = warnings.into_iter().map(|message| (Severity::Warning, message)).collect();
         all.extend(self.status.resources.watermarks.impairment(env));
         let full = env.full_tenants.values().filter(|_| self.core.metadata.is_some()).take(NAMED_MAX);

@@ -456,6 +456,7 @@ impl Config {
                 },
                 cluster: ClusterLimits {
                     controllers: values.number("cluster.controllers") as u32,
+                    doubt_wait_ms: values.number("cluster.doubt_wait"),
                     node_timeout_ms: values.number("cluster.node_timeout"),
                     balances: values.word("placement.balance") == "auto",
                     max_moves_per_node: values.number("placement.max_moves_per_node") as u32,

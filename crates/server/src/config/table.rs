@@ -166,6 +166,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     runtime("cluster.finalize_features"),
     runtime("cluster.controllers"),
+    runtime("cluster.doubt_wait"),
     runtime("cluster.node_timeout"),
     metadata::BACKEND,
     metadata::URL,

@@ -129,7 +129,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         QuotaUsage, ChangeQuota ChangeQuotaOk, DescribeQuota DescribeQuotaOk, CheckQuota CheckQuotaOk,
         CheckTopic CheckTopicOk,
         ChangeTransaction ChangeTransactionOk, ListTransactions ListTransactionsOk, MarkTransaction MarkTransactionOk,
-        ListProducers ListProducersOk, ReadIndex ReadIndexOk,
+        ListProducers ListProducersOk, ReadIndex ReadIndexOk, RewindOffsets RewindOffsetsOk,
         Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
         GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
         DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk

@@ -260,6 +260,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ListProducersOk,
         ReadIndex,
         ReadIndexOk,
+        RewindOffsets,
+        RewindOffsetsOk,
         AskLeader,
         AskLeaderOk,
         NodeHeartbeat,
@@ -277,7 +279,7 @@ fn every_operation_has_one_number_and_one_name() {
     for op in Op::ALL {
         assert_eq!(Op::from_number(op.number()), Some(*op));
     }
-    for number in [0, 7, 63, 127, 159, u16::MAX] {
+    for number in [0, 7, 127, 159, u16::MAX] {
         assert_eq!(Op::from_number(number), None, "{number}");
     }
 }

@@ -102,7 +102,7 @@ requests! {
     ConsumerHeartbeat @ leader, AwaitKeys @ leader, Broadcast @ leader, Listen @ leader, ListChannels @ leader,
     ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader,
     CacheTransaction @ leader, ArchivePartition @ leader, ChangeTransaction @ leader, ListTransactions @ leader,
-    MarkTransaction @ leader, ListProducers @ leader, ReadIndex @ leader;
+    MarkTransaction @ leader, ListProducers @ leader, ReadIndex @ leader, RewindOffsets @ leader;
 
     Publish @ leader, AppendMirror @ leader, ImportCatalog, AmqpReply
 }

@@ -119,7 +119,7 @@ responses! {
     ScanCache(ScanCacheOk), CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk),
     Listen(ListenOk), ListChannels(ListChannelsOk), ChangeTransaction(ChangeTransactionOk),
     ListTransactions(ListTransactionsOk), MarkTransaction(MarkTransactionOk), ListProducers(ListProducersOk),
-    WatchCache(WatchCacheOk), ReadIndex(ReadIndexOk);
+    WatchCache(WatchCacheOk), ReadIndex(ReadIndexOk), RewindOffsets(RewindOffsetsOk);
 
     Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk),
     Search(SearchOk)

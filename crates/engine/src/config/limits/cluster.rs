@@ -5,6 +5,8 @@
 pub struct ClusterLimits {
     /// The most voters of the catalog.
     pub controllers: u32,
+    /// How long a replica in doubt blocks elections while a voter is absent.
+    pub doubt_wait_ms: u64,
     /// A node without a heartbeat for this long is dead.
     pub node_timeout_ms: u64,
     /// Whether replicas and leaders are evened out.
@@ -23,6 +25,7 @@ impl Default for ClusterLimits {
     fn default() -> Self {
         Self {
             controllers: 5,
+            doubt_wait_ms: 60_000,
             node_timeout_ms: 3_000,
             balances: true,
             max_moves_per_node: 8,

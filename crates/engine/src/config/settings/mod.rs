@@ -88,6 +88,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         limits.cluster.controllers: u32,
         "Maximum voters in the catalog's Raft group; nodes with the controller role are promoted up to an odd number."
     ),
+    number!(
+        "cluster.doubt_wait",
+        duration(1_000, 7 * 24 * 3_600_000),
+        "60s",
+        limits.cluster.doubt_wait_ms: u64,
+        "How long a replica that may have lost its last journal write blocks an election while another voter is absent. It then votes, and reports a possible loss."
+    ),
     RuntimeSetting {
         name: "cluster.finalize_features",
         kind: Plain::Choice(&["auto", "manual"]),

@@ -11,7 +11,7 @@ use lockgate_storage::journal::{JournalKind, Sequence, SuspectGroups};
 use lockgate_storage::segment::Segments;
 use lockgate_wire::{GroupId, PartitionId, ReplicaId};
 
-use super::Replicas;
+use super::{DoubtWatch, Replicas};
 use crate::api::output::Lane;
 use crate::assertions::impossible;
 use crate::config::partition_directory;
@@ -38,11 +38,13 @@ impl Replicas {
         leftover: BTreeMap<PartitionId, Leftover>,
         suspect_groups: SuspectGroups,
         set_aside: SetAside,
+        doubts: DoubtWatch,
     ) -> Self {
         Self {
             leftover,
             suspect_groups: Some(suspect_groups).filter(SuspectGroups::has_gap),
             set_aside,
+            doubts,
             tail_share_bytes: tail_bytes,
             ..Self::default()
         }
@@ -57,7 +59,11 @@ impl Replicas {
         partitions: Vec<RecoveredPartition>,
         suspects: Vec<RecoveredSuspect>,
     ) {
-        partitions.into_iter().for_each(|recovered| self.add(reopen(env, outbox, raft, recovered)));
+        for recovered in partitions {
+            let mut partition = reopen(env, outbox, raft, recovered);
+            self.doubts.opened(env, raft, &mut partition);
+            self.add(partition);
+        }
         for RecoveredSuspect { group, replica, partition, why } in suspects {
             raft.host.suspect(group, replica);
             if let Some(id) = partition {
@@ -244,7 +250,11 @@ impl Replicas {
             // that only until the record's file is released.
             return;
         } else if self.leftover.get(&id).is_none_or(|leftover| !leftover.has_data) {
-            return self.start_empty(env, outbox, raft, topic, assignment, replica);
+            self.start_empty(env, outbox, raft, topic, assignment, replica);
+            if may_be_lost && assignment.founders.contains(&replica) {
+                self.doubts.restarted_empty(env, raft, group);
+            }
+            return;
         } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
             // Whether the successor has since started and been lost is unknown.
             let remedy = match assignment.restarts_with(replica) && assignment.replicas.len() == 1 {

@@ -32,9 +32,10 @@ pub(super) fn damaged(
     partition: &mut Partition,
     damage: Damage,
 ) {
-    match damage {
-        Damage::Overwritten { .. } => begin(env, outbox, raft, set_aside, partition, damage.to_string()),
-        _ => partition.fail_permanently(env, outbox, raft, damage.to_string()),
+    if damage.may_have_only_copy() {
+        begin(env, outbox, raft, set_aside, partition, damage.to_string());
+    } else {
+        partition.fail_permanently(env, outbox, raft, damage.to_string());
     }
 }
 
@@ -81,7 +82,8 @@ pub(super) fn check_chunk(
     else {
         return;
     };
-    if let Some(reason) = partition.applied().check_chunk(chunk) {
+    let applied = partition.applied();
+    if let Some(reason) = applied.check_chunk(chunk).or_else(|| applied.check_passed_over(&raft.host, chunk)) {
         begin(env, outbox, raft, &mut replicas.set_aside, partition, reason);
     }
 }

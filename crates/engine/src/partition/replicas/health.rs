@@ -30,7 +30,11 @@ pub(crate) struct Health<'a> {
     pub(super) set_aside: &'a SetAside,
 }
 
-impl Health<'_> {
+impl<'a> Health<'a> {
+    pub(super) fn of_group(self, group: GroupId) -> Option<&'a Partition> {
+        self.partitions.get(self.groups.get(&group)?)
+    }
+
     /// `catalog`: the catalog's group and its wanted replicas, if it is led here. Only a leader knows its followers'
     /// lag.
     pub(crate) fn gauge(

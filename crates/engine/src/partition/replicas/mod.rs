@@ -3,6 +3,7 @@
 mod assignment;
 pub(crate) mod contradiction;
 mod departure;
+mod doubts;
 mod follower_watch;
 mod health;
 mod lag;
@@ -21,6 +22,7 @@ use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term, proto};
 use rustc_hash::FxHashMap;
 
+pub(crate) use self::doubts::DoubtWatch;
 use self::follower_watch::FollowerWatch;
 use self::health::Health;
 pub(crate) use self::health::{CatchUp, LeaderWatch};
@@ -67,6 +69,7 @@ pub(crate) struct Replicas {
     /// The recoveries of the groups here.
     fences: FxHashMap<GroupId, Recovery>,
     pub(crate) set_aside: SetAside,
+    pub(crate) doubts: DoubtWatch,
     /// The shortest `fsync = interval` of a topic here.
     pub(crate) sync_interval_ms: Option<u64>,
     /// The bytes of log tail that each partition may keep in memory.
@@ -192,6 +195,14 @@ impl Replicas {
             }
             partition.follower_reads.is_some()
         });
+    }
+
+    /// Checks the replicas in doubt, if that is due.
+    pub(crate) fn check_doubts(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        if self.doubts.deadline().is_some_and(|at| at <= env.now.mono) {
+            let replicas = Health { partitions: &self.partitions, groups: &self.groups, set_aside: &self.set_aside };
+            self.doubts.check(env, outbox, raft, replicas);
+        }
     }
 
     pub(crate) fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {

@@ -5,7 +5,7 @@
 //! them apart, but no check tells where the logs begin to differ.
 
 use bytes::Bytes;
-use lockgate_consensus::{EntryKind, Host};
+use lockgate_consensus::{Entry, EntryKind, Host};
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::replication::{Envelope, LogEntry, Message};
@@ -14,6 +14,8 @@ use lockgate_wire::{GroupId, LogIndex, Offset, Term, WallMs, proto};
 use crate::log::Log;
 use crate::service::State;
 use crate::service::entry::{self, Content};
+
+const PASSED_OVER: &str = "the leader was elected by a replica that may have lost the last entries of this log";
 
 /// What a partition's replica has applied.
 #[derive(Clone, Copy)]
@@ -57,11 +59,27 @@ impl Applied<'_> {
         (touching.any(differs) || chunk.state.as_ref().is_some_and(is_shorter))
             .then(|| format!("its log ends at offset {end}, but the leader's log does not continue it"))
     }
+
+    /// Checks whether a chunk replaces unapplied entries that an election without this replica may have lost. Records
+    /// show where the log of that election's winner begins. Other entries do not, so they all count.
+    pub(crate) fn check_passed_over(self, host: &Host, chunk: &proto::CopyLogOk) -> Option<String> {
+        let batches = chunk.batches.iter().map(|batch| (batch.term, batch.base_offset));
+        let mut positions = batches.chain(chunk.state.iter().map(|state| (state.term, state.next_offset)));
+        let (_, from) = positions.find(|(term, _)| host.was_passed_over(self.group, Term(*term)))?;
+        let is_replaced = |entry: Entry| {
+            let end = entry::end_offset(entry.context, entry.data);
+            entry.kind == EntryKind::Normal && end.map_or(self.log.end() == Offset(0), |end| end.0 > from)
+        };
+        host.entries_from(self.group, LogIndex(self.state.index.0 + 1)).any(is_replaced).then(|| PASSED_OVER.into())
+    }
 }
 
 /// Checks a leader's catalog entries against the applied ones that are still in memory.
 pub(crate) fn check_catalog(host: &Host, envelope: &Envelope) -> Option<String> {
     let status = host.status(envelope.group).filter(|status| envelope.term >= status.term)?;
+    if let Message::Snapshot { last, .. } = envelope.message {
+        return host.was_passed_over(envelope.group, last.term).then(|| PASSED_OVER.into());
+    }
     let differs = |(index, theirs): &(LogIndex, &LogEntry)| {
         let ours = host.entries_from(envelope.group, *index).next();
         ours.is_some_and(|ours| ours.index == *index && ours.kind == EntryKind::Normal && ours.data != theirs.data)

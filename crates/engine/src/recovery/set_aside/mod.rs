@@ -10,16 +10,18 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use lockgate_catalog::Catalog;
 use lockgate_catalog::view::CATALOG;
+use lockgate_catalog::{Catalog, Command};
+use lockgate_consensus::EntryKind;
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_wire::{LogIndex, PartitionId};
 
 pub(crate) use self::contradiction::{Applied, check_catalog};
-use self::stored::{Tail, TailBatch};
+use self::stored::{Tail, TailBatch, TailChange};
 use crate::api::output::{About, EventKind, Lane, Level};
 use crate::assertions::impossible;
 use crate::config::limits::NAMED_MAX;
+use crate::config::placement::METADATA_GROUP;
 use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
 use crate::service::entry;
 use crate::service::keeps_data_in_state;
@@ -100,12 +102,24 @@ impl SetAside {
         let unapplied = raft.host.entries_from(group, LogIndex(0)).flat_map(entry::stored_batches);
         let unapplied = unapplied.filter(|batch| batch.base_offset >= log.end());
         let batches = log.in_memory(segments_end).cloned().chain(unapplied).map(TailBatch::from).collect();
+        let changes = raft.host.entries_from(group, LogIndex(state.index.0 + 1));
+        let changes =
+            changes.filter(|one| one.kind == EntryKind::Normal && entry::changes_data(&one.context, &one.data));
+        let changes = changes.map(|one| TailChange { context: one.context, data: one.data }).collect();
+        let tail = Tail { batches, changes, has_empty_state: !state.has_data(), ..Tail::default() };
         self.moving.insert(id);
-        self.background.plan(report.plan(&Tail { batches, ..Tail::default() }), report);
+        self.background.plan(report.plan(&tail), report);
     }
 
-    /// Plans to store a contradicted catalog.
-    pub(crate) fn keep_catalog(&mut self, env: &Env, catalog: &Catalog, reason: String) {
+    /// Plans to store a contradicted catalog, with the commands that follow it in the log.
+    pub(crate) fn keep_catalog(&mut self, env: &Env, raft: &Raft, catalog: &Catalog, reason: String) {
+        let mut catalog = catalog.clone();
+        let later = raft.host.entries_from(METADATA_GROUP, LogIndex(catalog.applied().0 + 1));
+        for entry in later.filter(|entry| entry.kind == EntryKind::Normal) {
+            let Ok(command) = Command::decode(&entry.data) else { break };
+            // A command that is refused changes nothing.
+            drop(catalog.apply(entry.index, &command));
+        }
         let report = Self::report(env, CATALOG, reason);
         self.moving.insert(CATALOG);
         self.background.plan(report.plan(&Tail { catalog: catalog.snapshot(), ..Tail::default() }), report);

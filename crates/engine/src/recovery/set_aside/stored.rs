@@ -14,6 +14,7 @@ use prost::Message;
 use super::rebuilt::{Presence, Rebuilt};
 use crate::config::{NodeConfig, partition_directory};
 use crate::service::State;
+use crate::service::entry::{self, Content};
 
 /// The directory, below the data directory.
 pub const DIRECTORY: &str = "set-aside";
@@ -57,6 +58,20 @@ pub(super) struct Tail {
     /// A snapshot of the catalog.
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) catalog: Bytes,
+    /// A cache's entries that follow its checkpoint.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) changes: Vec<TailChange>,
+    /// The cache had applied no write, and so needs no checkpoint.
+    #[prost(bool, tag = "4")]
+    pub(super) has_empty_state: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct TailChange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) context: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) data: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -179,7 +194,13 @@ impl Report {
     pub fn read_cache(&self, disk: &dyn Disk, item: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), String> {
         let loaded = checkpoint::load_newest(disk, &self.directory()).map_err(|error| error.to_string())?;
         let state = loaded.checkpoint.and_then(|(header, chunks)| State::from_chunks(&header, &chunks));
-        let state = state.ok_or("its checkpoint is missing or damaged")?;
+        let Tail { changes, has_empty_state, .. } = self.tail(disk)?;
+        let mut state = state.or(has_empty_state.then(State::default)).ok_or("its checkpoint is missing or damaged")?;
+        for TailChange { context, data } in changes {
+            if let Content::Command(change) = entry::decode(context, data)? {
+                state.apply(state.term, &change, false);
+            }
+        }
         state.export_data(item);
         Ok(())
     }

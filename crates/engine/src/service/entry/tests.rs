@@ -33,8 +33,9 @@ fn commands_come_back() {
         Change::CommitCursor(commit),
         Change::DeleteCursor(DeleteCursor { name: "d".into() }),
         Change::ExpireProducers(-1),
-        Change::Boot(Boot { id: u64::MAX, lost_ms: Some(0), lost_from: Some(0) }),
-        Change::Boot(Boot { id: 0, lost_ms: None, lost_from: None }),
+        Change::Boot(Boot { id: u64::MAX, lost_ms: Some(0), lost_from: Some(0), rewinds: true }),
+        Change::Boot(Boot { id: 0, lost_ms: None, lost_from: None, rewinds: false }),
+        Change::Rewound(()),
     ] {
         let (context, data) = command(change.clone());
         assert_eq!(decode(context, data), Ok(Content::Command(change)));

@@ -16,7 +16,7 @@ use lockgate_wire::name::{MAX_NAME_BYTES, TopicName, check_member_id, shown};
 use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 
-use crate::admission::{Admission, Admitted, at_most, check_feature, find_partition, invalid, page};
+use crate::admission::{Admission, Admitted, Source, at_most, check_feature, find_partition, invalid, page};
 use crate::api::{GroupOp, GroupRequest, Heartbeat, PartitionRequest, ServiceRequest};
 use crate::service::stream::mirror;
 
@@ -235,6 +235,13 @@ pub(crate) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::Delete
     body.offsets.iter().try_for_each(|offsets| kafka_topic(admission, &group, offsets.topic_id).map(drop))?;
     check_feature(admission, KAFKA)?;
     admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
+}
+
+pub(crate) fn rewind_offsets(admission: &Admission<'_>, body: &proto::RewindOffsets) -> Result {
+    if admission.source != Source::Broker {
+        return Err(Error::new(ErrorKind::Forbidden, "only brokers send RewindOffsets; use CommitOffsets"));
+    }
+    admit(admission, (body.topic_id, body.partition), String::new(), GroupOp::Rewind(*body))
 }
 
 pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup) -> Result {

@@ -6,6 +6,7 @@ mod leader;
 mod offsets_topic;
 mod pending;
 mod removals;
+mod rewind;
 pub(crate) mod share;
 mod state;
 

@@ -63,6 +63,13 @@ impl PendingOffsets {
         Some(pending)
     }
 
+    /// Replaces the offsets for which `change` returns another.
+    pub(super) fn replace(&mut self, change: impl Fn(&GroupOffset) -> Option<GroupOffset>) {
+        for ((group, _, producer), Pending { offset, rank }) in self.frozen() {
+            change(&offset).into_iter().for_each(|offset| self.insert(producer, &group, Pending { offset, rank }));
+        }
+    }
+
     /// Removes a transaction's offsets, and returns them with their groups.
     pub(super) fn take(&mut self, producer: ProducerId) -> Vec<(String, Pending)> {
         let keys = self.by_producer.remove(&producer).unwrap_or_default().into_iter();

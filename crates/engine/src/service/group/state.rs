@@ -14,6 +14,7 @@ use prost::Message;
 use super::emptied::{self, Emptied};
 use super::pending::{Pending, PendingOffsets};
 use super::removals::{Removal, Removals};
+use super::rewind::Rewind;
 use super::share::state::Shares;
 use crate::api::Response;
 use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
@@ -77,7 +78,7 @@ impl Ownership {
 pub(crate) struct GroupChange {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7")]
     pub(crate) action: Option<Action>,
 }
 
@@ -94,6 +95,9 @@ pub(crate) enum Action {
     /// Needs the feature "share groups".
     #[prost(message, tag = "6")]
     Share(Box<proto::ShareGroup>),
+    /// It concerns all groups, so the change has no name. Needs the feature "level 1".
+    #[prost(message, tag = "7")]
+    Rewind(Rewind),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -471,6 +475,11 @@ impl Machine for Groups {
             }
             Some(Action::DeleteOffsets(partitions)) => self.delete_offsets(name, &partitions.topics).map(Some),
             Some(Action::Share(request)) => self.shares.apply(name, request).map(|response| Some(response.into())),
+            Some(Action::Rewind(rewind)) => {
+                Vec::from_iter(rewind.committed(self)).into_iter().for_each(|(name, to)| self.put_offset(&name, to));
+                self.pending.replace(|offset| rewind.of(offset));
+                Ok(Some(proto::RewindOffsetsOk {}.into()))
+            }
             None => Ok(None),
         }
     }

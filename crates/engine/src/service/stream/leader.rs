@@ -70,12 +70,14 @@ impl StreamService {
         self.producer_expiry.leads_since = cx.env.now.mono;
         // Another leader may have overwritten the last marker.
         self.loss.logged_boot = None;
+        self.loss.rewinder.lead(cx);
         self.loss.record(cx);
     }
 
     /// Proposed requests have an unknown outcome, and queued ones are rejected.
     pub(crate) fn step_down(&mut self, cx: &mut StreamContext<'_>, refusal: &Error) {
         cx.state.stream.producers.forget_overlay();
+        self.loss.rewinder.step_down();
         self.pipeline.lose_proposed(cx.outbox);
         self.pipeline.refuse_waiting(cx.outbox, refusal);
         self.participant.step_down(cx.outbox, refusal);
@@ -192,6 +194,7 @@ impl StreamService {
     /// Releases the changes that have become durable, and proposes.
     pub(crate) fn begin_round(&mut self, cx: &mut StreamContext<'_>) {
         self.deferred.take_effect(cx, &mut self.fencing);
+        self.loss.rewinder.run(cx);
         self.propose(cx);
         self.propose_fence(cx);
     }
@@ -385,6 +388,9 @@ impl StreamService {
             return;
         }
         self.loss.record(cx);
+        if self.loss.rewinder.holds_publishes(cx.env.now.mono) {
+            return;
+        }
         if cx.replica.topic().is_some_and(|topic| topic.kind == TopicKind::Queue) && !log_clock_offset(cx) {
             return;
         }

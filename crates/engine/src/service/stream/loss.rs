@@ -4,17 +4,19 @@
 //! With `fsync = interval`, a power loss drops unsynced data and leaves a valid but shorter log. Two facts together
 //! reveal it: the buffered journal was not closed cleanly, and the machine has rebooted since. So the leader logs the
 //! machine's boot id before any records of that boot. If the journal loses that entry too, recovery finds an earlier
-//! boot id or none. Data discarded by a repair is noted in the journal's repair record.
+//! boot id or none. Data discarded by a repair is noted in the journal's repair record. A replica in doubt causes a
+//! report if it has no peers, or gives up waiting for them.
 //!
 //! Until a leader has logged the finding, every later recovery finds it again.
 
 use lockgate_catalog::settings::Fsync;
-use lockgate_consensus::GroupStatus;
+use lockgate_consensus::{GroupStatus, SKIPPED_TERMS};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::Term;
 
 use super::context::StreamContext;
-use super::state::Boot;
+use super::rewind::Rewinder;
+use super::state::{Boot, Stream};
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::RECOVERY_TERMS;
 use crate::replica::wanted_fsync;
@@ -35,9 +37,29 @@ pub(crate) struct LossMarker {
     pub(crate) found: Found,
     /// The boot that this replica has logged since it leads.
     pub(super) logged_boot: Option<u64>,
+    /// A damaged write may have had entries from before this term; 0: none did.
+    suspected_in: Term,
+    pub(crate) rewinder: Rewinder,
 }
 
 impl LossMarker {
+    /// Notes that entries from before this term may be missing.
+    pub(crate) fn suspect(&mut self, term: Term) {
+        self.suspected_in = self.suspected_in.max(term);
+    }
+
+    /// An entry of `term` is applied after one of `before`. A gap shows that a replica in doubt has given up waiting.
+    pub(crate) fn note_terms(&mut self, before: Term, term: Term) {
+        if term.0 >= before.0 + SKIPPED_TERMS {
+            self.suspect(term);
+        }
+    }
+
+    /// Whether the log does not report a suspected loss yet.
+    pub(crate) fn is_suspected(&self, stream: &Stream) -> bool {
+        self.suspected_in > stream.loss.map_or(Term(0), |loss| loss.term)
+    }
+
     /// Whether the log has what recovery has found.
     pub(crate) fn is_recorded(&self) -> bool {
         self.found == Found::default() || self.logged_boot.is_some()
@@ -69,7 +91,8 @@ impl LossMarker {
         let is_recovered = assignment.recovery.is_some()
             && self.logged_boot.is_none()
             && cx.raft.host.status(cx.replica.group).is_some_and(has_skipped);
-        let has_news = before != boot || self.found != Found::default() || is_recovered;
+        let is_suspected = self.logged_boot.is_none() && self.is_suspected(&cx.state.stream);
+        let has_news = before != boot || self.found != Found::default() || is_recovered || is_suspected;
         if !has_news || !cx.replica.is_serving() {
             return;
         }
@@ -85,23 +108,30 @@ impl LossMarker {
         // An unwritten journal keeps its unclean end. Writing this entry to it lets the next shutdown close it cleanly.
         let (says_again, is_buffered) = (is_cut_off && boot != 0, cx.replica.journal() == JournalKind::Buffered);
         let left = Found { is_cut_off: says_again && !is_buffered, repaired_in: Term(0) };
-        if before == boot && !is_repaired && !(says_again && is_buffered) {
+        let has_lost_more = is_repaired || is_suspected;
+        if before == boot && !has_lost_more && !(says_again && is_buffered) {
             self.found = left;
             return;
         }
-        let lost_ms = (lost_power || is_repaired).then_some(cx.env.now.wall.0);
+        let lost_ms = (lost_power || has_lost_more).then_some(cx.env.now.wall.0);
         let lost_from = assignment.recovery.filter(|_| is_recovered).and_then(|recovery| recovery.high_watermark);
-        let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms, lost_from }));
-        if cx.raft.host.propose(cx.replica.group, context, data).is_err() {
+        let rewinds = lost_ms.is_some() && Rewinder::is_needed(cx, topic);
+        let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms, lost_from, rewinds }));
+        let Ok(proposed) = cx.raft.host.propose(cx.replica.group, context, data) else {
             return; // It is logged in the next term as leader, or the next recovery finds it again.
-        }
+        };
         (self.found, self.logged_boot) = (left, Some(boot));
+        if rewinds {
+            self.rewinder.start(cx.env.now.mono, proposed.index);
+        }
         if lost_ms.is_some() {
             let (id, from) = (cx.replica.partition, lost_from.unwrap_or(u64::MAX).min(cx.state.next_offset.0));
             let why = if lost_power {
                 "the machine lost them before a sync"
-            } else {
+            } else if is_repaired {
                 "a repair discarded them or they were only on lost replicas"
+            } else {
+                "a damaged journal write may have had them"
             };
             let message = format!("partition {id} may have lost acknowledged records from offset {from} on: {why}");
             cx.outbox.log_about(Level::Warn, About::event(EventKind::PossibleLoss).of(id), message);

@@ -17,6 +17,7 @@ mod producer_expiry;
 mod producers;
 mod quota;
 mod reads;
+mod rewind;
 mod state;
 mod tombstones;
 mod transactions;

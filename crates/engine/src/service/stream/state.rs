@@ -7,6 +7,7 @@ use super::clock_offsets::{ClockOffset, ClockOffsets};
 use super::cursors::{Cursors, Position};
 use super::dedup::{Window, WindowItem};
 use super::producers::{Applied, Producers, Remembered};
+use super::rewind::Rewind;
 use super::tombstones::Tombstones;
 use super::transactions::{Participation, ParticipationItem};
 use crate::api::Fence;
@@ -28,6 +29,7 @@ pub(crate) struct Stream {
     /// The machine boot in which records were last acknowledged before they were synced; 0: none were.
     pub(crate) boot: u64,
     pub(crate) loss: Option<PossibleLoss>,
+    pub(crate) rewind: Option<Rewind>,
     pub(crate) clock_offsets: ClockOffsets,
     pub(crate) dedup: Window,
     pub(crate) tombstones: Tombstones,
@@ -91,6 +93,9 @@ pub(crate) struct Boot {
     /// Set if the loss may start before this entry.
     #[prost(uint64, optional, tag = "3")]
     pub(crate) lost_from: Option<u64>,
+    /// The loss starts a [`Rewind`]. Needs [`LEVEL_1`](lockgate_catalog::features::LEVEL_1).
+    #[prost(bool, tag = "4")]
+    pub(crate) rewinds: bool,
 }
 
 impl Machine for Stream {
@@ -117,11 +122,16 @@ impl Machine for Stream {
             }
             Change::Fence(version) => self.fence = Fence { version: *version, offset: end },
             Change::Purge(before) => self.purged = self.purged.max(Offset(*before)),
-            Change::Boot(Boot { id, lost_ms, lost_from }) => {
+            Change::Boot(Boot { id, lost_ms, lost_from, rewinds }) => {
                 let from = lost_from.map_or(end, Offset).min(end);
                 self.boot = *id;
                 self.loss = lost_ms.map(|ms| PossibleLoss { from, found: WallMs(ms), term }).or(self.loss);
+                if let Some(found_ms) = lost_ms.filter(|_| *rewinds) {
+                    let to = self.rewind.map_or(from.0, |earlier| earlier.to.min(from.0));
+                    self.rewind = Some(Rewind { to, end: end.0, found_ms });
+                }
             }
+            Change::Rewound(()) => self.rewind = None,
             Change::Clock(change) => self.clock_offsets.apply(end, *change),
             Change::Dedup(change) => self.dedup.apply(change, end, &mut self.producers),
             Change::Tombstones(tombstones) => self.tombstones = *tombstones,
@@ -149,6 +159,7 @@ impl Machine for Stream {
         }
         self.boot = self.boot.max(chunk.boot);
         self.loss = chunk.loss.map(possible_loss).or(self.loss);
+        self.rewind = chunk.rewind.or(self.rewind);
         self.producers.evicted_up_to = self.producers.evicted_up_to.max(chunk.evicted_up_to.map(ProducerId));
         self.clock_offsets.0.extend(chunk.clock_offsets);
         chunk.dedup.into_iter().for_each(|item| self.dedup.restore(item));
@@ -201,6 +212,8 @@ pub(crate) struct StreamItem {
     transactions: Vec<ParticipationItem>,
     #[prost(message, optional, boxed, tag = "19")]
     mirror: Option<Box<proto::MirrorProgress>>,
+    #[prost(message, optional, tag = "20")]
+    rewind: Option<Rewind>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -291,6 +304,7 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
         purged: stream.purged.0,
         boot: stream.boot,
         loss: stream.loss.map(loss_item),
+        rewind: stream.rewind,
         evicted_up_to: stream.producers.evicted_up_to.map(|id| id.0),
         ..stream.position_item()
     }])

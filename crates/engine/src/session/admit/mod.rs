@@ -177,6 +177,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::CommitOffsets(body) => group::commit(admission, body)?,
         Request::DescribeGroup(body) => group::describe(admission, body)?,
         Request::ListGroups(body) => group::list(admission, body)?,
+        Request::RewindOffsets(body) => group::rewind_offsets(admission, body)?,
         Request::FetchGroups(body) => group::fetch(admission, body)?,
         Request::DeleteGroup(body) => group::delete(admission, body)?,
         Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,

@@ -7,6 +7,7 @@ mod consumer_protocol;
 mod coordinators;
 mod expiry;
 mod membership;
+mod rewind;
 
 use bytes::Bytes;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};

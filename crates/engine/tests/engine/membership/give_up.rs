@@ -1,5 +1,6 @@
 //! Restarting a partition whose replicas are all lost.
 
+use super::recovery::group_offset;
 use super::*;
 
 fn give_up(cluster: &mut Cluster, by: usize) -> Result<proto::RecoverPartitionOk, Error> {
@@ -41,4 +42,20 @@ fn a_partition_with_a_survivor_is_not_given_up() {
     cluster.kill(replicas[0] as usize - 1);
     let refusal = give_up(&mut cluster, replicas[1] as usize - 1).unwrap_err();
     assert!(refusal.message.contains(&format!("node {} has an intact replica", replicas[1])), "{refusal}");
+}
+
+#[test]
+fn the_groups_of_a_partition_that_is_given_up_restart_at_0() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 1);
+    let _: proto::OpenGroupsOk = cluster.call(0, &proto::OpenGroups {});
+    cluster.append(0, topic, "lost");
+    cluster.advance(3_000);
+    assert_eq!(group_offset(&mut cluster, 0, topic, Some(1)), 1);
+    let holder = cluster.partition(0).leader_node as usize - 1;
+    let other = (holder + 1) % 3;
+    cluster.kill(holder);
+    give_up(&mut cluster, other).unwrap();
+    cluster.append(other, topic, "new");
+    assert_eq!(group_offset(&mut cluster, other, topic, None), 0);
 }

@@ -1,5 +1,8 @@
 //! Recovery from a minority, and the return of the fenced majority.
 
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::name::TopicName;
+
 use super::*;
 
 const RECOVER: proto::RecoverCatalog = proto::RecoverCatalog { dry_run: false };
@@ -207,4 +210,57 @@ fn a_recovered_catalog_survives_a_crash_just_after_its_first_checkpoint() {
     cluster.advance(3_000);
     assert!(!cluster.has_logged(0, "lost catalog data"));
     cluster.until(|cluster| cluster.status(0).catalog_leader == 1 && cluster.topics(0) == [TOPIC]);
+}
+
+/// Commits `offset` for a group without members if it is given, and returns the group's offset.
+pub(super) fn group_offset(cluster: &mut Cluster, node: usize, topic_id: u64, offset: Option<u64>) -> u64 {
+    let group = "default/default/billing";
+    let partition = coordinator_of(&TopicName::parse(group).unwrap());
+    let connection = cluster.node(node).connect(0);
+    let leader = cluster.leader(node, connection, GROUPS_TOPIC, partition as usize);
+    let topology: proto::TopologyOk = cluster.call(node, &proto::Topology { topics: vec![GROUPS_TOPIC.into()] });
+    let (coordinator, group) = (topology.topics[0].topic_id, group.to_owned());
+    if let Some(offset) = offset {
+        let offsets = vec![proto::GroupOffset { topic_id, offset, ..Default::default() }];
+        let commit = proto::CommitOffsets {
+            topic_id: coordinator,
+            partition,
+            group: group.clone(),
+            offsets,
+            ..Default::default()
+        };
+        let _: proto::CommitOffsetsOk = cluster.call(leader, &commit);
+    }
+    let describe = proto::DescribeGroup { topic_id: coordinator, partition, group, offsets_from: None };
+    cluster.call::<_, proto::DescribeGroupOk>(leader, &describe).offsets[0].offset
+}
+
+#[test]
+fn a_recovery_rewinds_groups_also_if_their_coordinators_return_later() {
+    let mut cluster = Cluster::new(5, 1);
+    let topic = cluster.create(0, TOPIC, 3);
+    let _: proto::OpenGroupsOk = cluster.call(0, &proto::OpenGroups {});
+    cluster.append(0, topic, "kept");
+    cluster.advance(3_000);
+    let replicas = cluster.partition(0).replica_nodes;
+    let [survivor, one, other] = [0, 1, 2].map(|at| replicas[at] as usize - 1);
+    isolate(&mut cluster, survivor);
+    cluster.advance(3_000);
+    (0..2).for_each(|_| cluster.append(one, topic, "lost"));
+    assert_eq!(group_offset(&mut cluster, one, topic, Some(3)), 3);
+    [one, other].into_iter().for_each(|node| cluster.kill(node));
+    cluster.heal();
+
+    let is_of_topic = |stalled: &proto::StalledPartition| stalled.topic.ends_with(TOPIC);
+    cluster.until(|cluster| cluster.status(survivor).stalled_partitions.iter().any(is_of_topic));
+    let stalled = cluster.status(survivor).stalled_partitions.into_iter().find(is_of_topic).unwrap();
+    let proto::StalledPartition { topic: name, partition, generation, .. } = stalled;
+    let node_id = survivor as u32 + 1;
+    let request = proto::RecoverPartition { topic: name, partition, generation, node_id, give_up: false };
+    let _: proto::RecoverPartitionOk = cluster.call(survivor, &request);
+    cluster.advance(15_000);
+    (0..5).for_each(|_| cluster.append(survivor, topic, "new"));
+    [one, other].into_iter().for_each(|node| cluster.restart(node));
+    cluster.advance(10_000);
+    assert_eq!(group_offset(&mut cluster, survivor, topic, None), 1);
 }

@@ -26,7 +26,7 @@ fn roll_back(cluster: &mut Cluster, good: usize, write: impl FnOnce(&mut Cluster
     cluster.advance(6_000);
 }
 
-fn report(cluster: &mut Cluster, node: usize, is_catalog: bool) -> Report {
+pub(super) fn report(cluster: &mut Cluster, node: usize, is_catalog: bool) -> Report {
     let mut found = None;
     cluster.until(|cluster| {
         found =
@@ -37,7 +37,7 @@ fn report(cluster: &mut Cluster, node: usize, is_catalog: bool) -> Report {
 }
 
 /// The lost records, once the node's replica is rebuilt.
-fn exported(cluster: &mut Cluster, node: usize, report: &Report) -> Vec<String> {
+pub(super) fn exported(cluster: &mut Cluster, node: usize, report: &Report) -> Vec<String> {
     cluster.advance(10_000);
     cluster.until(|cluster| cluster.partition(node).in_sync_nodes.len() == 3);
     let (disk, mut values) = (&cluster.node(node).disk, Vec::new());
@@ -55,7 +55,7 @@ fn with_lost_record(good: usize) -> (Cluster, u64) {
     (cluster, topic)
 }
 
-fn reports_loss(cluster: &mut Cluster, node: usize) -> bool {
+pub(super) fn reports_loss(cluster: &mut Cluster, node: usize) -> bool {
     cluster.impairments(node).iter().any(|(_, message)| message.contains("may have lost acknowledged records"))
 }
 

@@ -26,10 +26,12 @@ use self::feed::Feed;
 use self::lag::LagMeter;
 use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
+use super::rewind::Rewind;
 use super::share::leader::{ShareCoordinator, wrong_kind_remedy};
 use super::state::{Action, Commit, Group, GroupChange, Groups, MAX_GROUPS, Partitions, not_found, too_many_groups};
 use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
+use crate::api::output::Level;
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
 use crate::assertions::impossible;
 use crate::memory::pools::{Footprint, Pool};
@@ -83,8 +85,10 @@ impl Coordinator {
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
             access.check(permission, &name, &group.topics())?;
         }
-        let needs_consumer_group =
-            !matches!(request.op, GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. } | GroupOp::Fetch(_));
+        let needs_consumer_group = !matches!(
+            request.op,
+            GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. } | GroupOp::Fetch(_) | GroupOp::Rewind(_)
+        );
         if needs_consumer_group && groups.get(&name).is_none() {
             groups.shares.check_unused(&name, || wrong_kind_remedy(&view, access.principal, &name, &request.op))?;
         }
@@ -141,6 +145,23 @@ impl Coordinator {
             GroupOp::DeleteOffsets(_) if access.emptied(permission, groups, &name, cx.time).is_some() => {
                 cx.outbox.respond(origin, proto::DeleteOffsetsOk {});
                 return Ok(());
+            }
+            // A commit that is in flight may be beyond the loss too.
+            GroupOp::Rewind(request) if self.proposed.is_empty() && !Rewind::from(&request).changes(groups) => {
+                cx.outbox.respond(origin, proto::RewindOffsetsOk {});
+                return Ok(());
+            }
+            GroupOp::Rewind(request) => {
+                let rewind = Rewind::from(&request);
+                let count = rewind.committed(groups).count();
+                if count > 0 {
+                    let (id, offset) = (rewind.id(), rewind.offset);
+                    let message = format!(
+                        "{count} consumer groups go back to offset {offset} of partition {id}, which has lost records"
+                    );
+                    cx.outbox.log(Level::Warn, message);
+                }
+                Action::Rewind(rewind)
             }
             GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
             GroupOp::Commit { member, instance, epoch, mut offsets, producer } => {

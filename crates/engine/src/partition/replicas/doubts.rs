@@ -1,0 +1,149 @@
+//! Follows the replicas that recovery has left [in doubt](crate::recovery::Doubts), until each is certain again or has
+//! reported its possible loss.
+
+use std::collections::BTreeSet;
+
+use lockgate_catalog::view::CATALOG;
+use lockgate_storage::disk::DiskResult;
+use lockgate_wire::{GroupId, MonoTime, PartitionId, Term};
+
+use super::health::{Health, of_topic};
+use crate::api::output::{About, EventKind, Lane, Level};
+use crate::config::limits::NAMED_MAX;
+use crate::config::placement::METADATA_GROUP;
+use crate::partition::Partition;
+use crate::recovery::{Doubts, GroupDoubt};
+use crate::runtime::{Env, FileOwner, Outbox, Raft};
+
+const CHECK_EVERY_MS: u64 = 500;
+const SOLE_CATALOG: &str = "the catalog may have lost its last acknowledged changes, because a journal write was \
+                            damaged; repeat the changes that preceded the crash. A restart clears this warning";
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct DoubtWatch {
+    doubts: Doubts,
+    /// The file may differ from `doubts`.
+    is_unsaved: bool,
+    is_saving: bool,
+    next_check: MonoTime,
+    /// The replicas that have given up waiting, once that is logged.
+    logged: BTreeSet<GroupId>,
+    /// The catalog has no other replica, and so no cure.
+    has_doubtful_catalog: bool,
+}
+
+impl DoubtWatch {
+    pub(crate) fn new(doubts: Doubts) -> Self {
+        // Recovery cannot store them on a full disk.
+        Self { is_unsaved: !doubts.is_empty(), doubts, ..Self::default() }
+    }
+
+    /// The catalog's replica has been opened, if this shard has one.
+    pub(crate) fn catalog_opened(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        if self.open(env, raft, METADATA_GROUP).is_some() {
+            self.has_doubtful_catalog = true;
+            outbox.log_about(Level::Error, About::event(EventKind::PossibleLoss), SOLE_CATALOG);
+        }
+    }
+
+    /// A recovered partition has been opened.
+    pub(super) fn opened(&self, env: &Env, raft: &mut Raft, partition: &mut Partition) {
+        if let Some(term) = self.open(env, raft, partition.replica.group) {
+            partition.stream.loss.suspect(term);
+        }
+    }
+
+    /// A founder of a group starts empty, although an earlier process may have started it.
+    pub(super) fn restarted_empty(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
+        if self.doubts.covers_unknown {
+            self.doubts.groups.entry(group.0).or_insert(GroupDoubt { term: 1, is_corrupt: false });
+        }
+        // A sole replica acknowledges nothing before its first records are followed by another write.
+        self.open(env, raft, group);
+    }
+
+    /// Tells a replica of its doubt. If it has no peers to ask, returns the first term that may report its loss.
+    fn open(&self, env: &Env, raft: &mut Raft, group: GroupId) -> Option<Term> {
+        let doubt = self.doubts.groups.get(&group.0)?;
+        raft.host.doubt(group, Term(doubt.term), env.node.limits.cluster.doubt_wait_ms);
+        let is_alone = raft.host.configuration(group)?.is_only_voter(raft.host.replica(group)?);
+        (is_alone && doubt.is_corrupt).then_some(Term(doubt.term + 1))
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        (!self.doubts.is_empty() || self.is_unsaved).then_some(self.next_check)
+    }
+
+    /// Drops the doubts that have ended, and stores the rest.
+    pub(super) fn check(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas: Health<'_>) {
+        self.next_check = env.now.mono.plus_ms(CHECK_EVERY_MS);
+        // Until then, a replica may yet start empty.
+        let is_assigned = env.view.is_initialised() && !env.is_behind;
+        let before = (self.doubts.groups.len(), self.doubts.covers_unknown);
+        self.doubts.covers_unknown &= !is_assigned;
+        self.doubts.groups.retain(|group, _| {
+            let group = GroupId(*group);
+            raft.host.set_doubt_wait(group, env.node.limits.cluster.doubt_wait_ms);
+            match raft.host.status(group) {
+                Some(_) => {
+                    raft.host.doubt_status(group).is_some()
+                        || replicas.of_group(group).is_some_and(Partition::has_unreported_loss)
+                }
+                None => !is_assigned || raft.host.replica(group).is_some(),
+            }
+        });
+        self.is_unsaved |= before != (self.doubts.groups.len(), self.doubts.covers_unknown);
+        if self.is_unsaved && !self.is_saving {
+            (self.is_unsaved, self.is_saving) = (false, true);
+            outbox.file(Lane::Background, FileOwner::Doubts, self.doubts.save(&env.node, env.shard));
+        }
+        self.logged.retain(|group| self.doubts.groups.contains_key(&group.0));
+        for group in self.doubts.groups.keys().copied().map(GroupId) {
+            if raft.host.doubt_status(group).is_some_and(|status| status.has_given_up)
+                && self.logged.insert(group)
+                && let Some((id, message)) = describe(env, raft, replicas, group)
+            {
+                let about = About::event(EventKind::PossibleLoss);
+                outbox.log_about(Level::Error, if id == CATALOG { about } else { about.of(id) }, message);
+            }
+        }
+    }
+
+    pub(crate) fn saved<T>(&mut self, result: &DiskResult<T>) {
+        self.is_saving = false;
+        self.is_unsaved |= result.is_err();
+    }
+
+    /// The first few replicas that wait for a peer, or have given up.
+    pub(crate) fn impairments(&self, env: &Env, raft: &Raft, replicas: Health<'_>) -> Vec<String> {
+        let described = self.doubts.groups.keys().filter_map(|group| describe(env, raft, replicas, GroupId(*group)));
+        let catalog = self.has_doubtful_catalog.then(|| SOLE_CATALOG.to_owned());
+        catalog.into_iter().chain(described.take(NAMED_MAX).map(|(_, message)| message)).collect()
+    }
+}
+
+/// `None` unless the replica is in doubt, and has not heard from every voter.
+fn describe(env: &Env, raft: &Raft, replicas: Health<'_>, group: GroupId) -> Option<(PartitionId, String)> {
+    let status = raft.host.doubt_status(group).filter(|status| !status.absent.is_empty())?;
+    let id = if group == METADATA_GROUP { CATALOG } else { replicas.of_group(group)?.id };
+    let (subject, data) = match id {
+        CATALOG => ("the catalog".to_owned(), "changes"),
+        _ => (format!("partition {id}{}", of_topic(&env.view, id)), "records"),
+    };
+    let nodes = status.absent.iter().filter_map(|replica| raft.host.node_of(group, *replica));
+    let nodes = Vec::from_iter(nodes.map(|node| node.to_string())).join(", ");
+    let message = if status.has_given_up {
+        format!(
+            "{subject} may have lost acknowledged {data}: this node has discarded a journal write, and has voted without \
+             nodes {nodes}, which may have it. Start them with their data; they set aside what the others lack"
+        )
+    } else {
+        format!(
+            "this node withholds its vote in {subject}: it has discarded a journal write that nodes {nodes} may have. \
+             Start them; it waits for up to {} s (cluster.doubt_wait)",
+            env.node.limits.cluster.doubt_wait_ms / 1_000
+        )
+    };
+    Some((id, message))
+}
