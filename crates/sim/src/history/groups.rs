@@ -1,5 +1,7 @@
 //! The events of work groups and of the consumer group.
 
+use lockgate_wire::PartitionId;
+
 use crate::time::Time;
 
 /// A queue message; its record's value is this number.
@@ -210,6 +212,18 @@ pub enum GroupEvent {
         partition: u32,
         /// The offset, if there is one.
         offset: Option<u64>,
+        /// When the request was sent.
+        sent_at: Time,
+    },
+    /// Another group, which has no members, commits the end of a log.
+    EndCommitSent {
+        /// The log.
+        partition: PartitionId,
+    },
+    /// A response reported that group's offset.
+    EndSeen {
+        /// The offset.
+        offset: u64,
         /// When the request was sent.
         sent_at: Time,
     },

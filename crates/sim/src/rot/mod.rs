@@ -2,10 +2,9 @@
 //! started on it. Every partition must return the same data as without the damage, or report an error. The same holds
 //! at the next start, after writes to the other partitions.
 //!
-//! Journal writes that nothing proves to be synced are never damaged, because that is indistinguishable from a torn
-//! write. See "Recovery" in `docs/internals/storage.md`.
-//!
-//! In a cluster, the node's own disk is damaged, and its replicas must fetch the lost data from the others.
+//! In a cluster, the node's own disk is damaged, and its replicas must fetch the lost data from the others. There, bits
+//! also flip in the last journal writes, which nothing proves to be synced. Those writes are spared any damage that
+//! leaves exactly what a crash before them would. See "Recovery" in `docs/internals/storage.md`.
 
 pub(crate) mod absence;
 mod node;
@@ -14,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use lockgate_engine::NodeConfig;
 use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_storage::disk::{Disk, DiskResult, parent};
@@ -36,6 +35,8 @@ const BLOCK_BYTES: usize = 4096;
 const DECODED_BYTES_MAX: usize = 1 << 30;
 /// The path prefix of journals.
 const JOURNALS: &str = "shards";
+/// The end of an express file's path.
+const EXPRESS: &str = "journal-express";
 
 /// A kind of corruption.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +103,7 @@ pub(crate) fn corrupt(
     rng: &mut Rng,
 ) -> DiskResult<Option<Damaged>> {
     let corrupted = copy.clone();
-    let damaged = damage(&corrupted, older, rng);
+    let damaged = if rng.coin() { flip_last_write(&corrupted, rng) } else { damage(&corrupted, older, rng) };
     if let Some(damaged) = &damaged {
         put(disk, &corrupted, &damaged.path)?;
     }
@@ -262,6 +263,27 @@ pub(crate) struct Damaged {
     pub(crate) description: String,
 }
 
+/// Flips a bit in a journal write that nothing proves to be synced, although it may have been acknowledged.
+fn flip_last_write(disk: &MemoryDisk, rng: &mut Rng) -> Option<Damaged> {
+    let files = disk.paths().into_iter().filter(|path| path.starts_with(JOURNALS) && is_journal_file(path));
+    let journals: BTreeMap<String, String> = files.map(|path| (parent(&path).to_owned(), path)).collect();
+    let mut writes: Vec<_> = journals.values().flat_map(|path| unproven(disk, path)).collect();
+    for path in disk.paths().into_iter().filter(|path| path.ends_with(EXPRESS)) {
+        writes.extend(last_express_write(&disk.file(&path)?).map(|place| (path, place)));
+    }
+    if writes.is_empty() {
+        return None;
+    }
+    let (path, place) = rng.pick(&writes).clone();
+    let mut bytes = disk.file(&path)?;
+    // Most of a small write is padding.
+    let used = bytes.get(place.clone())?.iter().rposition(|byte| *byte != 0)?;
+    let at = place.start + rng.within(0..=used as u64) as usize;
+    bytes[at] ^= 1 << rng.below(8);
+    disk.set_file(&path, bytes);
+    Some(Damaged { description: format!("{path}: a bit of byte {at}, in one of the last writes"), path })
+}
+
 /// Damages one file. Returns `None` if the random choice is not eligible.
 fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Option<Damaged> {
     let of_journals = rng.per_mille(700);
@@ -274,7 +296,13 @@ fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Optio
         return None;
     }
     let path = rng.pick(&paths).clone();
-    let spared = if of_journals { unproven(disk, &path) } else { Vec::new() };
+    let spared = match &path {
+        path if path.ends_with(EXPRESS) => {
+            Vec::from_iter(last_express_write(&disk.file(path)?).map(|place| (path.clone(), place)))
+        }
+        path if of_journals && is_journal_file(path) => unproven(disk, path),
+        _ => Vec::new(),
+    };
     let is_spared = |range: &Range<usize>| {
         spared.iter().any(|(at, spared)| *at == path && spared.start < range.end && range.start < spared.end)
     };
@@ -312,10 +340,14 @@ fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Optio
         Kind::Short => at..bytes.len(),
         Kind::Missing => 0..bytes.len(),
     };
-    // The loss of a journal's newest file, or of its header, is undetectable.
+    // The loss of a journal's newest file, or of its header, is undetectable. So is that of the doubts which earlier
+    // damage has left.
     let is_lost = matches!(kind, Kind::Missing) || (matches!(kind, Kind::Short) && at < SECTOR_BYTES);
-    let is_newest = paths.iter().rfind(|other| parent(other) == parent(&path)) == Some(&path);
-    if is_spared(&range) || (of_journals && is_lost && is_newest) {
+    let is_newest = is_journal_file(&path) && paths.iter().rfind(|other| parent(other) == parent(&path)) == Some(&path);
+    let loses_express_file = is_lost && path.ends_with(EXPRESS);
+    if (is_spared(&range) && !loses_express_file)
+        || (of_journals && is_lost && (is_newest || path.ends_with("/doubts")))
+    {
         return None;
     }
     match kind {
@@ -354,6 +386,20 @@ fn block_of(bytes: &[u8], at: usize) -> &[u8] {
     &bytes[at..(at + BLOCK_BYTES).min(bytes.len())]
 }
 
+/// The bytes of the write with the highest position in an express file. Its header follows the tag 1, and has the position
+/// at byte 4 and the length at byte 44.
+fn last_express_write(file: &[u8]) -> Option<Range<usize>> {
+    let first_blocks = file.chunks_exact(BLOCK_BYTES).enumerate().filter(|(_, block)| block[0] == 1);
+    let (number, block) = first_blocks.max_by_key(|(_, block)| (&block[1 + 4..]).get_u64_le())?;
+    let blocks = ((&block[1 + 44..]).get_u32_le() as usize).div_ceil(BLOCK_BYTES - 1);
+    Some(number * BLOCK_BYTES..(number + blocks) * BLOCK_BYTES)
+}
+
+/// Whether a file below [`JOURNALS`] is in a journal's directory, and not beside it.
+fn is_journal_file(path: &str) -> bool {
+    path.matches('/').count() == 3
+}
+
 /// Whether a journal file is free: preallocated or recycled.
 fn is_prepared(path: &str) -> bool {
     path.starts_with(JOURNALS) && path.rsplit('/').next().is_some_and(inspect::is_free_name)
@@ -365,7 +411,7 @@ fn unproven(disk: &MemoryDisk, path: &str) -> Vec<(String, Range<usize>)> {
     let mut stated = 0;
     let mut writes = Vec::new();
     // Recovery ignores the contents of free files.
-    let counts = |other: &String| other.starts_with(directory) && !is_prepared(other);
+    let counts = |other: &String| parent(other) == directory && !is_prepared(other);
     for path in disk.paths().into_iter().filter(counts) {
         // A file with an unreadable header proves nothing.
         let _ = inspect::inspect(disk, &path, &mut |item| match item {

@@ -18,6 +18,8 @@ const CLIENT: ConnectionId = ConnectionId(1);
 const READ_BYTES: u32 = 256 << 10;
 /// The maximum number of clock advances while waiting for a response.
 const TICKS_MAX: u32 = 1_000;
+/// A rewind holds publishes while a coordinator is damaged. Meanwhile, compaction would change what is being compared.
+const PUBLISH_WAIT_MS: u64 = 50;
 const IDLE_STEP_MS: u64 = 250;
 
 /// The result of reading a partition completely.
@@ -154,17 +156,22 @@ impl<'a> OfflineNode<'a> {
         let ack = proto::Ack::Quorum as i32;
         let (topic_id, partition) = (id.topic.0, id.partition);
         let mut publish = proto::Publish { topic_id, partition, ack, partitioning_version: 1 };
-        let mut response = self.request(&publish, batch.clone());
+        let mut response = self.request_within(PUBLISH_WAIT_MS, &publish, batch.clone());
         if let Err(error) = &response
             && let Some(version) = error.details.version
         {
             publish.partitioning_version = version as u32;
-            response = self.request(&publish, batch);
+            response = self.request_within(PUBLISH_WAIT_MS, &publish, batch);
         }
         response.map(|(response, _)| response)
     }
 
     fn request<B: Body, A: Body>(&mut self, body: &B, payload: Bytes) -> Result<(A, Bytes), Error> {
+        self.request_within(u64::MAX, body, payload)
+    }
+
+    fn request_within<B: Body, A: Body>(&mut self, ms: u64, body: &B, payload: Bytes) -> Result<(A, Bytes), Error> {
+        let start = self.now.mono;
         self.next_request += 1;
         let id = self.next_request;
         let payload = if payload.is_empty() { Vec::new() } else { vec![payload] };
@@ -181,6 +188,9 @@ impl<'a> OfflineNode<'a> {
                     FrameKind::Error => Err(Error::from_proto(frame.message()?)),
                     _ => Ok((frame.message()?, frame.payload)),
                 };
+            }
+            if self.now.mono.ms_since(start) > ms {
+                return Err(Error::new(ErrorKind::Recovering, format!("no response within {ms} ms")));
             }
             self.pass_time();
         }

@@ -56,6 +56,13 @@ fn record_event(io: &mut Io<'_>, event: GroupEvent) {
     io.record(Observation::Group(event));
 }
 
+/// An offset identifies its commit only until a loss of records has rewound it. `tailer` covers that case.
+fn record_offset(io: &mut Io<'_>, partition: u32, offset: Option<u64>, sent_at: Time) {
+    if io.board.topics[0].facts.interval.is_none() || io.incarnation().power_losses == 0 {
+        record_event(io, GroupEvent::OffsetSeen { partition, offset, sent_at });
+    }
+}
+
 fn is_fenced(response: &Result<Frame, Error>) -> bool {
     let kinds = [ErrorKind::MemberUnknown, ErrorKind::MemberFenced, ErrorKind::PartitionNotOwned];
     response.as_ref().is_err_and(|error| kinds.contains(&error.kind))
@@ -94,10 +101,7 @@ impl Member {
     fn assign(&mut self, io: &mut Io<'_>, response: &proto::GroupHeartbeatOk, sent_at: Time) {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         for assigned in partitions.clone() {
-            record_event(
-                io,
-                GroupEvent::OffsetSeen { partition: assigned.partition, offset: assigned.committed, sent_at },
-            );
+            record_offset(io, assigned.partition, assigned.committed, sent_at);
         }
         self.assigned = partitions.map(|assigned| assigned.partition).collect();
         self.owned.extend(&self.assigned);
@@ -166,7 +170,7 @@ impl Member {
         let partitions = io.board.topics[0].facts.partitions;
         for partition in 0..partitions {
             let offset = group.offsets.iter().find(|one| one.partition == partition).map(|one| one.offset);
-            record_event(io, GroupEvent::OffsetSeen { partition, offset, sent_at });
+            record_offset(io, partition, offset, sent_at);
         }
         let assigned = group.members.iter().flat_map(|member| &member.assigned).flat_map(|topic| &topic.partitions);
         let is_stable = group.summary.as_ref().is_some_and(|summary| summary.state() == proto::GroupState::Stable);

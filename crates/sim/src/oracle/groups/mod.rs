@@ -6,6 +6,7 @@ mod member;
 mod mixed;
 mod operator;
 mod producer;
+mod tailer;
 mod worker;
 
 use lockgate_wire::batch::{self, Record};
@@ -99,6 +100,7 @@ pub fn group_oracles(rng: &mut Rng, first: ClientNo, now: Time) -> Vec<Box<dyn A
             roles.push(Box::<mixed::MixedMember>::default());
         }
     }
+    roles.push(Box::<tailer::Tailer>::default());
     let client = |(number, role)| Box::new(Client::new(number, role, rng.fork(), now).self_contained()) as _;
     (first..).zip(roles).map(client).collect()
 }
