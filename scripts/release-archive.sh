@@ -22,7 +22,7 @@ staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
 mkdir -p "$staging/$name" "$output"
 install -m 755 "$binary" "$staging/$name/lockgate"
-cp -R LICENSE README.md CHANGELOG.md CONTRIBUTING.md deploy docs examples "$staging/$name"
+cp -R LICENSE README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md deploy docs examples "$staging/$name"
 
 # Fixed order, ownership and timestamps make the archive reproducible for a given binary.
 timestamp=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}

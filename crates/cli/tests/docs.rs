@@ -269,7 +269,8 @@ fn anchors(page: &Path) -> impl Iterator<Item = String> {
 
 /// All pages of the repository that people read.
 fn pages() -> Vec<PathBuf> {
-    let mut pages: Vec<PathBuf> = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name)).into();
+    let mut pages: Vec<PathBuf> =
+        ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"].map(|name| root().join(name)).into();
     pages.extend(manual());
     pages
 }
