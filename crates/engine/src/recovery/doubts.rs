@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use lockgate_storage::disk::{Disk, DiskResult, FileOp, Path};
+use lockgate_storage::disk::{Disk, DiskResult, FileOp, Path, parent};
 use lockgate_storage::journal::Doubt;
 use lockgate_wire::{GroupId, ShardId, Term};
 use prost::Message;
@@ -14,7 +14,7 @@ use prost::Message;
 use super::RecoveryReport;
 use crate::config::NodeConfig;
 
-/// The directory with the bytes of damaged writes. Only the operator removes them.
+/// The directory with the bytes of discarded writes. Only the operator removes them.
 const DISCARDED_DIRECTORY: &str = "discarded";
 
 /// See the module.
@@ -71,7 +71,7 @@ impl Doubts {
         for group in doubt.groups.clone().unwrap_or_else(|| terms.keys().copied().collect()) {
             let known = self.groups.entry(group.0).or_default();
             known.term = terms.get(&group).map_or(1, |term| term.0);
-            known.is_corrupt |= doubt.corrupt.is_some();
+            known.is_corrupt |= doubt.is_corrupt;
         }
     }
 
@@ -81,6 +81,21 @@ impl Doubts {
         for (group, doubt) in other.groups {
             let known = self.groups.entry(group).or_default();
             *known = GroupDoubt { term: known.term.max(doubt.term), is_corrupt: known.is_corrupt || doubt.is_corrupt };
+        }
+    }
+
+    /// Stores them before recovery erases `newest`. On a full disk an empty file stands in, which puts every group in doubt.
+    /// That cannot make a sole replica report its loss, so a damaged write prevents the start until there is space.
+    pub(super) fn store(&self, disk: &dyn Disk, node: &NodeConfig, shard: ShardId, newest: &Doubt) -> DiskResult<()> {
+        match self.save(node, shard).execute(disk) {
+            Err(error) if error.is_full() && !newest.is_corrupt => {
+                let path = path(node, shard);
+                let emptied = disk.write(&path, 0, &[]).and_then(|()| disk.truncate(&path, 0));
+                let synced = emptied.and_then(|()| disk.sync(&path)).and_then(|()| disk.sync_directory(parent(&path)));
+                // The running shard stores them as soon as it can.
+                synced.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })
+            }
+            saved => saved.map(drop),
         }
     }
 
@@ -95,21 +110,26 @@ impl Doubts {
     }
 }
 
-/// Reports a doubt, and keeps the bytes of a damaged write. A full disk does not prevent the start.
-pub(super) fn keep(disk: &dyn Disk, doubt: &Doubt, report: &mut RecoveryReport) -> DiskResult<()> {
-    let Some(bytes) = &doubt.corrupt else {
-        report.findings.push(format!("{doubt}; its replicas consult their peers before they vote"));
-        return Ok(());
+/// Reports a discarded write, and keeps its bytes unless the disk is full. Of those that may just be torn, only a journal's
+/// last one is kept.
+pub(super) fn keep(disk: &dyn Disk, doubt: &Doubt, journal: &str, report: &mut RecoveryReport) -> DiskResult<()> {
+    let name = if doubt.is_corrupt {
+        format!("{}.{:08x}", doubt.file, crc32c::crc32c(&doubt.bytes))
+    } else {
+        format!("{journal}.incomplete")
     };
-    let name = format!("{}.{:08x}", doubt.file.replace('/', "-"), crc32c::crc32c(bytes));
-    let copy = FileOp::Replace { path: format!("{DISCARDED_DIRECTORY}/{name}").into(), pieces: vec![bytes.clone()] };
+    let path = format!("{DISCARDED_DIRECTORY}/{}", name.replace('/', "-"));
+    let copy = FileOp::Replace { path: path.as_str().into(), pieces: vec![doubt.bytes.clone()] };
     let kept = match disk.create_directory(DISCARDED_DIRECTORY).and_then(|()| copy.execute(disk)) {
-        Ok(_) => format!("a start keeps its bytes in {DISCARDED_DIRECTORY}/{name}"),
+        Ok(_) => format!("a start keeps its bytes in {path}"),
         Err(error) if error.is_full() => format!("its bytes cannot be kept: {error}"),
         Err(error) => return Err(error),
     };
-    report.damage.push(format!(
-        "{doubt}. Other replicas restore its records, and a partition without any reports a possible loss; {kept}"
-    ));
+    if doubt.is_corrupt {
+        let remedy = "Other replicas restore its records, and a partition without any reports a possible loss";
+        report.damage.push(format!("{doubt}. {remedy}; {kept}"));
+    } else {
+        report.findings.push(format!("{doubt}; {kept}"));
+    }
     Ok(())
 }

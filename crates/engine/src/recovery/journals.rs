@@ -200,18 +200,21 @@ impl Journals<'_> {
         }
         if kind == JournalKind::Synced {
             self.doubts = Doubts::load(disk, node, shard, || self.groups.terms())?;
+            if !self.doubts.is_empty() {
+                let count = self.doubts.groups.len();
+                report.findings.push(format!("shard {shard}: replicas still in doubt about an earlier write: {count}"));
+            }
         }
         // Only other replicas can confirm a write that looks torn. They do not use the buffered journal.
         let may_have_peers = node.peers.is_some() && kind == JournalKind::Synced;
-        for doubt in examined.doubts.iter().filter(|doubt| doubt.corrupt.is_some() || may_have_peers) {
-            let mut terms = self.groups.terms();
-            terms.retain(|group, _| kind == JournalKind::Synced || self.marked.contains(group));
-            self.doubts.add(doubt, &terms);
-            // On a full disk, the running shard stores them as soon as it can.
-            if let Some(error) = self.doubts.save(node, shard).execute(disk).err().filter(|error| !error.is_full()) {
-                return Err(error.into());
+        for doubt in &examined.doubts {
+            if doubt.is_corrupt || may_have_peers {
+                let mut terms = self.groups.terms();
+                terms.retain(|group, _| kind == JournalKind::Synced || self.marked.contains(group));
+                self.doubts.add(doubt, &terms);
+                self.doubts.store(disk, node, shard, doubt)?;
             }
-            doubts::keep(disk, doubt, report)?;
+            doubts::keep(disk, doubt, &config.directory, report)?;
         }
         let recovered = examined.repair()?;
         report.journal_records += recovered.records;

@@ -90,9 +90,9 @@ fn a_replica_that_its_disk_cannot_read_at_a_start_is_taken_in_from_the_others() 
     rig.publish(0, 0, "first");
     rig.cluster.advance(3_000);
     let hurt = (rig.leader(0, 0) + 1) % 3;
-    // After a crash, the journal would still have the record.
-    rig.cluster.stop(hurt);
-    rig.cluster.down(hurt).0.fail("read", ".log", EIO);
+    rig.cluster.kill(hurt);
+    // The journal would replace an unreadable segment.
+    rig.cluster.down(hurt).0.fail("read", &format!("partitions/{}-0/start", rig.topic), EIO);
     rig.restart(hurt);
     rig.cluster.node(hurt).disk.heal();
     rig.wait_for(hurt, 1, "is being rebuilt here");

@@ -22,15 +22,18 @@ pub struct Doubt {
     pub offset: u64,
     /// The groups that they have records of; `None` if that may be any.
     pub groups: Option<BTreeSet<GroupId>>,
-    /// The discarded bytes, if no crash explains them. Otherwise they look like an ordinary torn write in a file that had
-    /// other data before, which only other replicas can confirm.
-    pub corrupt: Option<Bytes>,
+    /// The discarded bytes.
+    pub bytes: Bytes,
+    /// No crash explains them. Otherwise they look like an ordinary torn write in a file that had other data before, which
+    /// only other replicas can confirm.
+    pub is_corrupt: bool,
 }
 
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = if self.corrupt.is_some() { "damaged" } else { "incomplete" };
-        write!(f, "{} has a write at offset {} that is {what}, and may have been acknowledged", self.file, self.offset)
+        let what =
+            if self.is_corrupt { "damaged, and may have been acknowledged" } else { "incomplete, as after a crash" };
+        write!(f, "{} has a write at offset {} that is {what}", self.file, self.offset)
     }
 }
 
@@ -60,13 +63,9 @@ pub(super) fn of_tail(view: &FileView<'_>, offset: u64, chain: u32) -> DiskResul
             Finding { groups: None, .. } => groups = None,
         }
     }
-    let corrupt = if cause == Cause::Corrupt {
-        let end = scan::beyond(view, offset, offset)?.end.max(behind);
-        Some(view.disk.read(view.path, offset, (end - offset) as usize)?)
-    } else {
-        None
-    };
-    Ok(Some(Doubt { file: view.path.clone(), offset, groups, corrupt }))
+    let end = scan::beyond(view, offset, offset)?.end.max(behind);
+    let bytes = view.disk.read(view.path, offset, (end - offset) as usize)?;
+    Ok(Some(Doubt { file: view.path.clone(), offset, groups, bytes, is_corrupt: cause == Cause::Corrupt }))
 }
 
 fn examine(view: &FileView<'_>, medium: Medium, offset: u64, header: &WriteHeader) -> DiskResult<Finding> {

@@ -17,6 +17,8 @@ use crate::journal::format::{self, BLOCK_BYTES, WriteHeader};
 use crate::journal::{JournalConfig, JournalKind};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
+/// What an operator writes into the announcement to start without the file's records.
+const DISCARD: &str = "discard";
 
 /// A write with a valid header.
 struct Write {
@@ -37,6 +39,7 @@ pub(super) struct Ring {
     /// Whether the announcement's file exists, valid or not.
     has_announcement: bool,
     announcement: Option<Announcement>,
+    is_discarded: bool,
     bytes: DiskResult<Bytes>,
     /// By their offsets.
     writes: BTreeMap<u64, Write>,
@@ -64,6 +67,7 @@ impl Ring {
             path,
             announcement_path,
             has_announcement: announced.is_some(),
+            is_discarded: announced.as_ref().is_some_and(|bytes| bytes.trim_ascii() == DISCARD.as_bytes()),
             announcement: announced.and_then(|bytes| Announcement::decode(&bytes)),
             writes: writes(bytes.as_deref().unwrap_or_default(), format::express_salt(&config.identity)),
             bytes,
@@ -85,6 +89,11 @@ impl Ring {
         doubts: &mut Vec<Doubt>,
         record: &mut dyn FnMut(RecoveredRecord),
     ) -> DiskResult<Vec<RecoveredRecord>> {
+        if self.is_discarded {
+            let bytes = self.bytes.clone().unwrap_or_default();
+            doubts.push(Doubt { file: self.path.clone(), offset: 0, groups: None, bytes, is_corrupt: true });
+            return Ok(Vec::new());
+        }
         // A graceful shutdown has left every record in the journal.
         let is_ended = walk.end_mark.is_some();
         if let Err(error) = &self.bytes
@@ -98,8 +107,11 @@ impl Ring {
             match self.check(announced.file_bytes, walk.expected) {
                 Ok(doubt) => doubts.extend(doubt),
                 Err((offset, what)) => {
-                    let remedy =
-                        format!("put it back, or remove {} to start without its records", self.announcement_path);
+                    let remedy = format!(
+                        "put it back, or if the broker does not start and you have no backup, write `{DISCARD}` into {} to \
+                         give up its records",
+                        self.announcement_path
+                    );
                     walk.lose_end(&self.path, offset, format!("{what}; {remedy}"));
                 }
             }
@@ -164,7 +176,8 @@ impl Ring {
             file: self.path.clone(),
             offset,
             groups,
-            corrupt: (cause == Cause::Corrupt).then(|| bytes.clone()),
+            bytes: bytes.clone(),
+            is_corrupt: cause == Cause::Corrupt,
         };
         // A header shares its sector with the tag, so no crash leaves one without the other.
         let head = newest.map_or(0, |(link, write)| link.position + write_bytes(write.header.length as usize) as u64);

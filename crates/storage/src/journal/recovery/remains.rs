@@ -118,8 +118,16 @@ impl Remains<'_> {
                 && self.bytes.iter().skip(sector * SECTOR_BYTES).take(SECTOR_BYTES).all(|byte| *byte == 0)
         };
         let burst = find_burst(syndrome, range.len()).map(|at| self.sector(range.start + at));
-        let has_short_part = |sector: usize| self.sector(range.end.saturating_sub(SHORT_PART_BYTES)) < sector;
-        let may_be_old = |sector| if self.medium == Medium::Zeros { is_blank(sector) } else { has_short_part(sector) };
+        let may_be_old = |sector: usize| {
+            let part = || range.clone().filter(|at| self.sector(*at) == sector).map(|at| self.bytes[at]);
+            match self.medium {
+                Medium::Zeros => is_blank(sector),
+                // Much of an earlier write is padding.
+                Medium::Stale | Medium::Ring => {
+                    sectors.contains(&sector) && (part().count() < SHORT_PART_BYTES || part().all(|byte| byte == 0))
+                }
+            }
+        };
         if sectors.is_empty() || burst.is_some_and(|sector| !may_be_old(sector)) {
             return Cause::Corrupt;
         }

@@ -22,7 +22,7 @@ fn every_flipped_bit_is_reported_with_the_bytes() {
         for at in (0..200).chain((200..write.bytes as u64).step_by(97)) {
             rig.flip(&write.path, write.offset + at);
             let [doubt] = &rig.doubts()[..] else { panic!("byte {at}, recycled: {is_recycled}") };
-            assert!(doubt.corrupt.as_ref().is_some_and(|bytes| bytes.len() >= BLOCK_BYTES), "byte {at}");
+            assert!(doubt.is_corrupt && doubt.bytes.len() >= BLOCK_BYTES, "byte {at}");
             let has_headers = at >= (WRITE_HEADER_BYTES + RECORD_HEADER_BYTES) as u64;
             assert_eq!(doubt.groups, has_headers.then(|| [GroupId(2)].into()), "byte {at}");
             rig.flip(&write.path, write.offset + at);
@@ -44,10 +44,22 @@ fn a_torn_write_is_never_taken_for_a_damaged_one() {
                 });
             }
             // In a recycled file, an old sector looks like a damaged one, so that only peers can tell.
-            let is_expected = |doubt: &Doubt| is_recycled && doubt.corrupt.is_none();
+            let is_expected = |doubt: &Doubt| is_recycled && !doubt.is_corrupt;
             assert!(rig.doubts().iter().all(is_expected), "{old_sectors:b}, recycled: {is_recycled}");
         }
     }
+}
+
+#[test]
+fn old_padding_in_place_of_a_few_set_bits_is_not_damage() {
+    let mut rig = reusing(JournalKind::Synced);
+    open_reused(&mut rig);
+    let mut record = body(1, SECTOR_BYTES - WRITE_HEADER_BYTES - RECORD_HEADER_BYTES);
+    record.extend(1_u64.to_be_bytes());
+    rig.writer.append(draft(2, record)).unwrap();
+    let write = rig.write();
+    rig.change(&write.path, |bytes| bytes[write.offset as usize + SECTOR_BYTES..][..SECTOR_BYTES].fill(0));
+    assert!(!rig.doubts()[0].is_corrupt);
 }
 
 #[test]

@@ -98,11 +98,20 @@ fn the_loss_of_a_finished_write_is_damage_at_every_start() {
 }
 
 #[test]
+fn a_file_that_the_operator_discards_puts_every_group_in_doubt() {
+    let (rig, _) = beside_bulk();
+    rig.disk.remove(&rig.config.express_path()).unwrap();
+    rig.disk.set_file(&rig.config.express_announcement_path(), b"discard\n".to_vec());
+    assert!(matches!(rig.doubts()[..], [Doubt { groups: None, is_corrupt: true, .. }]));
+    assert_eq!((rig.recover().unwrap().recovered.damages, rig.doubts()), (vec![], vec![]));
+}
+
+#[test]
 fn a_damaged_last_write_puts_its_groups_in_doubt() {
     let (rig, _) = beside_bulk();
     rig.flip(&rig.config.express_path(), (1 + WRITE_HEADER_BYTES + RECORD_HEADER_BYTES) as u64);
     let [doubt] = &rig.doubts()[..] else { panic!("{:?}", rig.doubts()) };
-    assert_eq!((&doubt.groups, doubt.corrupt.is_some()), (&Some([GroupId(2)].into()), true));
+    assert_eq!((&doubt.groups, doubt.is_corrupt), (&Some([GroupId(2)].into()), true));
     assert_eq!(rig.recover().unwrap().recovered.damages, []);
 }
 
