@@ -117,7 +117,7 @@ fn cluster_problems(cluster: &DescribeClusterOk) -> Vec<Problem> {
     {
         let remedy = match replica_nodes.iter().all(is_running) {
             true => "its nodes are running, so see their problems before you run `lockgate cluster recover`",
-            false => "restart its nodes, or run `lockgate cluster recover`",
+            false => "restart its nodes, or run `lockgate cluster recover` if they are lost for good",
         };
         add(
             Severity::Critical,

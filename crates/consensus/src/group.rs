@@ -172,8 +172,8 @@ impl Group {
     /// Whether this replica has entries that may be committed, from before a replica in doubt gave up waiting for it. A
     /// committed entry of `term` shows that.
     pub(crate) fn was_passed_over(&self, term: Term) -> bool {
-        self.records.live.last_written_in().is_some_and(|written_in| term.0 >= written_in.0 + SKIPPED_TERMS)
-            && self.node.last_index().0 > self.node.raft.raft_log.committed
+        let log = &self.node.raft.raft_log;
+        log.last_index() > log.committed && log.term(log.committed + 1).is_ok_and(|own| term.0 >= own + SKIPPED_TERMS)
     }
 
     /// Whether this replica may campaign.

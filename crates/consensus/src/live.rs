@@ -251,11 +251,6 @@ impl LiveRecords {
         }
     }
 
-    /// The term in which the last entry was written, if it is kept.
-    pub(crate) fn last_written_in(&self) -> Option<Term> {
-        self.kept.back().map(|(_, kept)| kept.written_in)
-    }
-
     /// Whether all entries above the base are kept.
     pub(crate) fn can_carry(&self) -> bool {
         let first = self.kept.front().map(|(_, kept)| kept.entry.index);

@@ -58,8 +58,8 @@ fn possible_loss(partition: &PartitionDescription) -> Option<String> {
     let loss = partition.last_possible_loss.as_ref()?;
     Some(format!(
         "\n\nPartition {} may have lost records: those acknowledged before {} may be missing from offset {} on. \
-         Either the machine crashed before they were synced, or a repair or recovery discarded them. Their offsets may have been \
-         reused.",
+         The machine crashed before they were synced, their journal write was damaged, or a repair or recovery discarded them. \
+         Their offsets may have been reused.",
         partition.partition,
         time_text(loss.found_ms),
         loss.from_offset,

@@ -30,8 +30,10 @@ const BLOCKED_GAP_MS: u64 = 5_000;
 /// The state of a replica in doubt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DoubtStatus {
-    /// The voters that it has not heard from.
+    /// The voters that it has not heard from, or that a blocked election waits for.
     pub absent: Vec<ReplicaId>,
+    /// The others could elect a leader with its vote.
+    pub is_blocking: bool,
     /// It has voted without them, so the log may lack entries that only they have.
     pub has_given_up: bool,
 }
@@ -63,7 +65,14 @@ impl Doubt {
     }
 
     pub(crate) fn status(&self, node: &RaftNode, members: &Configuration) -> DoubtStatus {
-        DoubtStatus { absent: self.absent(node, members).collect(), has_given_up: self.has_given_up }
+        let (is_blocking, own) = (self.blocked.is_some(), node.end());
+        let may_have_more = |voter: &_| match self.ends.get(voter) {
+            Some(end) => (end.term, end.index) > (own.term, own.index),
+            None => !self.has_given_up,
+        };
+        let is_absent = |voter: &_| !self.terms.contains_key(voter) || (is_blocking && may_have_more(voter));
+        let absent = others(node, members).filter(is_absent).collect();
+        DoubtStatus { absent, is_blocking, has_given_up: self.has_given_up }
     }
 
     /// Takes note of a message, and returns whether the replica may act on it. That can raise the replica's term.
@@ -196,6 +205,8 @@ impl Doubt {
             self.ends.clear();
         }
         self.adopt_term(node, SKIPPED_TERMS);
+        // A voter that has not shown its log is absent, until it responds again.
+        self.terms.retain(|voter, _| self.ends.contains_key(voter));
     }
 }
 

@@ -13,6 +13,7 @@ use raft::{ProgressState, StateRole};
 use super::Group;
 use super::snapshot::OFFSET_BYTES;
 use super::takeover::Takeover;
+use crate::SKIPPED_TERMS;
 use crate::host::Append;
 use crate::record::{self, SNAPSHOT_INDEX};
 use crate::{Damage, message};
@@ -90,7 +91,10 @@ impl Group {
                     peers.heard_leader();
                     peers.leaders_commit = *commit;
                     self.node.check_committed(*after, entries)?;
-                    self.check_passed_over(*term, *after, *commit, entries)?;
+                    // Until they are committed, the group may need this replica, so it must not fail.
+                    if let Some(index) = self.passed_over_from(*term, *after, entries).filter(|index| index <= commit) {
+                        return Err(Damage::PassedOver { index });
+                    }
                 }
             }
             Message::Heartbeat { commit, everywhere, .. } if is_leader => {
@@ -178,30 +182,21 @@ impl Group {
         Ok(true)
     }
 
-    /// Fails if committed entries replace some that an election without this replica may have lost. While they are not
-    /// committed, the group needs this replica, so it has taken part in that election.
-    fn check_passed_over(
-        &self,
-        term: Term,
-        after: Position,
-        commit: LogIndex,
-        entries: &[LogEntry],
-    ) -> Result<(), Damage> {
+    /// The index from which a leader's entries replace some that an election without this replica may have lost.
+    pub(crate) fn passed_over_from(&self, term: Term, after: Position, entries: &[LogEntry]) -> Option<LogIndex> {
         let log = &self.node.raft.raft_log;
         if after.index.0 >= log.last_index()
             || !self.was_passed_over(term)
             || !log.match_term(after.index.0, after.term.0)
         {
-            return Ok(());
+            return None;
         }
         let known = self.node.known_entries(after.index, entries);
         let index = LogIndex(after.index.0 + 1 + known as u64);
-        let Some(theirs) = entries.get(known).filter(|_| index <= commit && index.0 <= log.last_index()) else {
-            return Ok(());
-        };
+        let theirs = entries.get(known).filter(|_| index.0 <= log.last_index())?;
         // A leader of a term in between had every committed entry, and so replaced none.
-        let is_lost = self.was_passed_over(theirs.term) || theirs.term.0 < log.term(index.0).unwrap_or_default();
-        if is_lost { Err(Damage::PassedOver { index }) } else { Ok(()) }
+        let own = log.term(index.0).ok().filter(|own| term.0 >= own + SKIPPED_TERMS)?;
+        (!(own..own + SKIPPED_TERMS).contains(&theirs.term.0)).then_some(index)
     }
 
     /// Whether a visit would find nothing to do, and a new message would overtake no other.

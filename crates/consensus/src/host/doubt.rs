@@ -1,10 +1,11 @@
 //! Replicas that may have lost a write which they had acknowledged. `group/doubt.rs` has the rules.
 
+use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{GroupId, Term};
 
 use super::Host;
-use crate::DoubtStatus;
 use crate::group::Doubt;
+use crate::{DoubtStatus, SKIPPED_TERMS};
 
 impl Host {
     /// Puts a replica in doubt, before it has handled any message. `since` is its term when the write was discarded, and
@@ -35,5 +36,17 @@ impl Host {
     /// snapshot must not replace them.
     pub fn was_passed_over(&self, group: GroupId, term: Term) -> bool {
         self.groups.get(&group).is_some_and(|state| state.was_passed_over(term))
+    }
+
+    /// Whether a message would replace such entries by uncommitted ones. The caller has to save them first.
+    pub fn replaces_passed_over(&self, envelope: &Envelope) -> bool {
+        let Envelope { group, to, term, message: Message::Append { after, commit, entries }, .. } = envelope else {
+            return false;
+        };
+        term.0.saturating_sub(after.term.0) >= SKIPPED_TERMS
+            && self.groups.get(group).is_some_and(|state| {
+                let is_addressed = state.node.replica == *to && term.0 >= state.node.raft.term;
+                is_addressed && state.passed_over_from(*term, *after, entries).is_some_and(|index| index > *commit)
+            })
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lockgate_catalog::view::CATALOG;
 use lockgate_wire::replication::{Envelope, Message as RaftMessage};
 use lockgate_wire::{NodeId, Op, PartitionId, ShardId};
 
-use super::{Shard, catalog, completions, deliveries, links, node_inspection, resources, rpc};
+use super::{Core, Shard, catalog, completions, deliveries, links, node_inspection, resources, rpc};
 use crate::api::input::Input;
 use crate::api::mesh::{Message, Reporter, unpack};
 use crate::api::{Origin, PartitionRequest, ReplyTo, Request};
@@ -14,7 +15,7 @@ use crate::cluster::PeerEvent;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::metadata::observe;
 use crate::partition::replicas::contradiction;
-use crate::recovery::set_aside::check_catalog;
+use crate::recovery::set_aside::{Tail, check_catalog};
 use crate::runtime::{Movable, Ticket};
 
 impl Shard {
@@ -246,6 +247,9 @@ impl Shard {
         {
             return;
         }
+        if self.core.raft.host.replaces_passed_over(&envelope) && !keep_tail(&mut self.core, &envelope) {
+            return;
+        }
         if is_catalog {
             self.core.with_metadata(|metadata, cx| observe(&mut metadata.controller, cx, from, &envelope));
             let is_own = self.core.raft.host.replica(METADATA_GROUP) == Some(envelope.to);
@@ -271,4 +275,18 @@ impl Shard {
             None => self.core.raft.host.step(from, envelope),
         }
     }
+}
+
+/// Sets the entries aside that a leader's message replaces. Until that is durable, it returns false, and the leader has to
+/// repeat the message.
+fn keep_tail(Core { env, outbox, raft, replicas, metadata, .. }: &mut Core, envelope: &Envelope) -> bool {
+    let is_durable = match metadata.as_ref().filter(|_| envelope.group == METADATA_GROUP) {
+        Some(metadata) => {
+            let tail = || Tail::of_catalog(raft, metadata.controller.catalog());
+            replicas.set_aside.keep_tail(env, CATALOG, envelope.term, tail)
+        }
+        None => contradiction::keep_tail(env, raft, replicas, envelope),
+    };
+    replicas.set_aside.run(env, outbox, raft);
+    is_durable
 }

@@ -7,7 +7,7 @@ use lockgate_wire::{NodeId, PartitionId, proto};
 
 use super::Replicas;
 use crate::partition::Partition;
-use crate::recovery::set_aside::SetAside;
+use crate::recovery::set_aside::{SetAside, Tail};
 use crate::runtime::{Env, Outbox, Raft};
 
 fn begin(
@@ -65,6 +65,14 @@ pub(crate) fn check_append(
     if let Some(reason) = partition.applied().check_append(envelope).filter(|_| !partition.receiver.is_unfinished()) {
         begin(env, outbox, raft, &mut replicas.set_aside, partition, reason);
     }
+}
+
+/// Copies the entries that a message replaces. Returns whether the copy is durable.
+pub(crate) fn keep_tail(env: &Env, raft: &Raft, replicas: &mut Replicas, envelope: &Envelope) -> bool {
+    let Some(partition) = replicas.partition_of(envelope.group).and_then(|id| replicas.partitions.get(&id)) else {
+        return false;
+    };
+    replicas.set_aside.keep_tail(env, partition.id, envelope.term, || Tail::unapplied(raft, partition.applied()))
 }
 
 /// Checks a chunk of a snapshot transfer that a partition is about to get.

@@ -27,8 +27,8 @@ pub(crate) struct DoubtWatch {
     is_unsaved: bool,
     is_saving: bool,
     next_check: MonoTime,
-    /// The replicas that have given up waiting, once that is logged.
-    logged: BTreeSet<GroupId>,
+    /// The replicas that the log has named, each with whether it had given up waiting.
+    logged: BTreeSet<(GroupId, bool)>,
     /// The catalog has no other replica, and so no cure.
     has_doubtful_catalog: bool,
 }
@@ -98,14 +98,21 @@ impl DoubtWatch {
             (self.is_unsaved, self.is_saving) = (false, true);
             outbox.file(Lane::Background, FileOwner::Doubts, self.doubts.save(&env.node, env.shard));
         }
-        self.logged.retain(|group| self.doubts.groups.contains_key(&group.0));
+        self.logged.retain(|(group, _)| self.doubts.groups.contains_key(&group.0));
         for group in self.doubts.groups.keys().copied().map(GroupId) {
-            if raft.host.doubt_status(group).is_some_and(|status| status.has_given_up)
-                && self.logged.insert(group)
+            let Some(status) = raft.host.doubt_status(group) else { continue };
+            let is_news = status.has_given_up || (status.is_blocking && self.logged.len() < NAMED_MAX);
+            if is_news
+                && !self.logged.contains(&(group, status.has_given_up))
                 && let Some((id, message)) = describe(env, raft, replicas, group)
             {
-                let about = About::event(EventKind::PossibleLoss);
-                outbox.log_about(Level::Error, if id == CATALOG { about } else { about.of(id) }, message);
+                self.logged.insert((group, status.has_given_up));
+                if status.has_given_up {
+                    let about = About::event(EventKind::PossibleLoss);
+                    outbox.log_about(Level::Error, if id == CATALOG { about } else { about.of(id) }, message);
+                } else {
+                    outbox.log(Level::Warn, message);
+                }
             }
         }
     }
@@ -132,16 +139,16 @@ fn describe(env: &Env, raft: &Raft, replicas: Health<'_>, group: GroupId) -> Opt
         _ => (format!("partition {id}{}", of_topic(&env.view, id)), "records"),
     };
     let nodes = status.absent.iter().filter_map(|replica| raft.host.node_of(group, *replica));
-    let nodes = Vec::from_iter(nodes.map(|node| node.to_string())).join(", ");
+    let nodes = Vec::from_iter(nodes.map(|node| format!("node {node}"))).join(" or ");
     let message = if status.has_given_up {
         format!(
             "{subject} may have lost acknowledged {data}: this node has discarded a journal write, and has voted without \
-             nodes {nodes}, which may have it. Start them with their data; they set aside what the others lack"
+             {nodes}, which may have it. A node that returns with its data sets aside what the others lack"
         )
     } else {
         format!(
-            "this node withholds its vote in {subject}: it has discarded a journal write that nodes {nodes} may have. \
-             Start them; it waits for up to {} s (cluster.doubt_wait)",
+            "this node withholds its vote in {subject}: it has discarded a journal write that {nodes} may have. Start \
+             that node, or wait for up to {} s (cluster.doubt_wait); `cluster recover` can lose more",
             env.node.limits.cluster.doubt_wait_ms / 1_000
         )
     };

@@ -15,7 +15,8 @@ use crate::log::Log;
 use crate::service::State;
 use crate::service::entry::{self, Content};
 
-const PASSED_OVER: &str = "the leader was elected by a replica that may have lost the last entries of this log";
+pub(super) const PASSED_OVER: &str =
+    "the leader was elected by a replica that may have lost the last entries of this log";
 
 /// What a partition's replica has applied.
 #[derive(Clone, Copy)]

@@ -6,24 +6,23 @@
 mod contradiction;
 mod rebuilt;
 mod stored;
+mod tail;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use lockgate_catalog::Catalog;
 use lockgate_catalog::view::CATALOG;
-use lockgate_catalog::{Catalog, Command};
-use lockgate_consensus::EntryKind;
 use lockgate_storage::disk::{DiskResult, FileOp};
-use lockgate_wire::{LogIndex, PartitionId};
+use lockgate_wire::{PartitionId, Term};
 
 pub(crate) use self::contradiction::{Applied, check_catalog};
-use self::stored::{Tail, TailBatch, TailChange};
+pub(crate) use self::stored::Tail;
+use self::stored::TailBatch;
 use crate::api::output::{About, EventKind, Lane, Level};
 use crate::assertions::impossible;
 use crate::config::limits::NAMED_MAX;
-use crate::config::placement::METADATA_GROUP;
 use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
-use crate::service::entry;
 use crate::service::keeps_data_in_state;
 
 pub(crate) use self::stored::recover;
@@ -35,6 +34,8 @@ pub(crate) struct SetAside {
     waiting: BTreeMap<PartitionId, String>,
     /// Those whose files are being moved.
     moving: BTreeSet<PartitionId>,
+    /// The replicas whose last entries were copied, each with the leader's term and whether the copy is durable.
+    tails: BTreeMap<PartitionId, (Term, bool)>,
     background: Background<Report>,
     /// What is on the disk. The first is the next to be checked for its removal.
     kept: VecDeque<Report>,
@@ -49,10 +50,11 @@ impl Default for SetAside {
 
 impl SetAside {
     pub(crate) fn new(kept: Vec<Report>) -> Self {
-        let (waiting, moving) = Default::default();
+        let (waiting, moving, tails) = Default::default();
         Self {
             waiting,
             moving,
+            tails,
             background: Background::new(FileOwner::SetAside),
             kept: kept.into(),
             is_checking: false,
@@ -98,31 +100,39 @@ impl SetAside {
             segments_end: segments_end.0,
             ..Self::report(env, id, reason)
         };
-        // Entries that are not known to be committed may have been acknowledged too.
-        let unapplied = raft.host.entries_from(group, LogIndex(0)).flat_map(entry::stored_batches);
-        let unapplied = unapplied.filter(|batch| batch.base_offset >= log.end());
-        let batches = log.in_memory(segments_end).cloned().chain(unapplied).map(TailBatch::from).collect();
-        let changes = raft.host.entries_from(group, LogIndex(state.index.0 + 1));
-        let changes =
-            changes.filter(|one| one.kind == EntryKind::Normal && entry::changes_data(&one.context, &one.data));
-        let changes = changes.map(|one| TailChange { context: one.context, data: one.data }).collect();
-        let tail = Tail { batches, changes, has_empty_state: !state.has_data(), ..Tail::default() };
+        let unapplied = Tail::unapplied(raft, Applied { group, log, state });
+        let in_memory = log.in_memory(segments_end).cloned().map(TailBatch::from);
+        let batches = in_memory.chain(unapplied.batches).collect();
+        let tail = Tail { batches, has_empty_state: !state.has_data(), ..unapplied };
         self.moving.insert(id);
         self.background.plan(report.plan(&tail), report);
     }
 
-    /// Plans to store a contradicted catalog, with the commands that follow it in the log.
+    /// Plans to store a contradicted catalog.
     pub(crate) fn keep_catalog(&mut self, env: &Env, raft: &Raft, catalog: &Catalog, reason: String) {
-        let mut catalog = catalog.clone();
-        let later = raft.host.entries_from(METADATA_GROUP, LogIndex(catalog.applied().0 + 1));
-        for entry in later.filter(|entry| entry.kind == EntryKind::Normal) {
-            let Ok(command) = Command::decode(&entry.data) else { break };
-            // A command that is refused changes nothing.
-            drop(catalog.apply(entry.index, &command));
-        }
         let report = Self::report(env, CATALOG, reason);
         self.moving.insert(CATALOG);
-        self.background.plan(report.plan(&Tail { catalog: catalog.snapshot(), ..Tail::default() }), report);
+        self.background.plan(report.plan(&Tail::of_catalog(raft, catalog)), report);
+    }
+
+    /// Copies the entries that the leader of `term` is about to replace, once. Returns whether the copy is durable.
+    pub(crate) fn keep_tail(&mut self, env: &Env, id: PartitionId, term: Term, tail: impl FnOnce() -> Tail) -> bool {
+        match self.tails.get(&id) {
+            Some((_, false)) => return false,
+            Some((copied_in, true)) if *copied_in == term => return true,
+            _ => {}
+        }
+        let (topic, report) = (env.view.topic(id.topic), Self::report(env, id, contradiction::PASSED_OVER.into()));
+        let report = Report {
+            name: format!("{}-tail", report.name),
+            topic: topic.map(|topic| topic.name.clone()).unwrap_or_default(),
+            is_cache: topic.is_some_and(|topic| keeps_data_in_state(topic)),
+            is_tail_only: true,
+            ..report
+        };
+        self.tails.insert(id, (term, false));
+        self.background.plan(report.plan(&tail()), report);
+        false
     }
 
     fn report(env: &Env, id: PartitionId, reason: String) -> Report {
@@ -156,7 +166,12 @@ impl SetAside {
         let (report, _) = self.background.finished(env, outbox, raft, result)?;
         let (id, about) = (report.id(), About::event(EventKind::PossibleLoss));
         outbox.log_about(Level::Error, if id == CATALOG { about } else { about.of(id) }, describe(&report));
+        let is_tail_only = report.is_tail_only;
         self.kept.push_back(report);
+        if is_tail_only {
+            self.tails.entry(id).and_modify(|(_, is_durable)| *is_durable = true);
+            return None;
+        }
         self.moving.take(&id)
     }
 

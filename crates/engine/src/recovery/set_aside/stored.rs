@@ -49,10 +49,13 @@ pub struct Report {
     pub reason: String,
     #[prost(uint32, optional, tag = "11")]
     pub(super) shard: Option<u32>,
+    /// Only the end of the log was copied, and the replica has continued with its files.
+    #[prost(bool, tag = "12")]
+    pub is_tail_only: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Tail {
+pub(crate) struct Tail {
     #[prost(message, repeated, tag = "1")]
     pub(super) batches: Vec<TailBatch>,
     /// A snapshot of the catalog.
@@ -132,7 +135,7 @@ impl Report {
 
     fn completion(&self) -> impl Iterator<Item = FileOp> {
         let (from, to) = (partition_directory(self.id()), self.directory().into());
-        (!self.is_catalog()).then_some(FileOp::MoveFiles { from, to }).into_iter().chain([
+        (!self.is_catalog() && !self.is_tail_only).then_some(FileOp::MoveFiles { from, to }).into_iter().chain([
             FileOp::Replace { path: self.path(), pieces: vec![self.encode_to_vec().into()] },
             FileOp::Remove { paths: vec![self.file(PENDING)] },
         ])

@@ -1,7 +1,10 @@
 //! The last journal write of one replica is damaged at a crash, after it was acknowledged.
 
 use lockgate_catalog::Catalog;
-use lockgate_engine::{EventKind, set_aside};
+use lockgate_engine::{EventKind, recover, set_aside};
+use lockgate_storage::disk::DiskError;
+use lockgate_wire::ShardId;
+use lockgate_wire::replication::{Envelope, Message};
 
 use super::rollback::{exported, report, reports_loss};
 use super::*;
@@ -10,7 +13,7 @@ use crate::says::says;
 
 /// It occurs nowhere else in a journal.
 const LAST: &str = "acknowledged-last";
-const WITHHOLDS: &str = "this node withholds its vote in …: it has discarded a journal write that nodes … may have. …";
+const WITHHOLDS: &str = "this node withholds its vote in …: it has discarded a journal write that node … may have. …";
 const WAIT_MS: u64 = 60_000;
 
 /// Flips a bit in the journal's copy of [`LAST`].
@@ -82,6 +85,7 @@ fn no_leader_is_elected_without_the_intact_copy() {
         let [lagging, damaged] = others(good);
         cluster.advance(WAIT_MS - 5_000);
         assert!(!has_leader(&mut cluster, lagging) && withholds_vote(&mut cluster, damaged));
+        assert!(cluster.has_logged(damaged, "withholds its vote"));
         assert_eq!(cluster.node(damaged).disk.files("discarded/").len(), 1);
         cluster.restart(good);
         cluster.until_ready();
@@ -154,6 +158,80 @@ fn after_the_wait_the_loss_is_reported_and_the_returning_copy_is_set_aside() {
         assert_eq!(exported(&mut cluster, good, &report), [LAST]);
         assert!(reports_loss(&mut cluster, good) && !reports_loss(&mut cluster, damaged));
     }
+}
+
+#[test]
+fn a_returning_replica_that_the_majority_needs_saves_its_last_entries() {
+    let mut tails = 0;
+    for good in 0..3 {
+        let (mut cluster, topic) = with_damaged_record(good);
+        let [lagging, damaged] = others(good);
+        // One of them is elected, and commits nothing.
+        cluster.advance(WAIT_MS - 2_000);
+        let is_append = |one: &mut Envelope| {
+            one.group.0 > 0 && matches!(one.message, Message::Append { .. } | Message::Appended { .. })
+        };
+        cluster.loses = Some((damaged, is_append));
+        cluster.advance(5_000);
+        cluster.kill(damaged);
+        cluster.restart(good);
+        let report = report(&mut cluster, good, false);
+        tails += usize::from(report.is_tail_only);
+        if report.is_tail_only {
+            assert_eq!(cluster.values(lagging, topic), ["kept"]);
+        }
+        cluster.loses = None;
+        cluster.restart(damaged);
+        assert_eq!(exported(&mut cluster, good, &report), [LAST]);
+    }
+    assert!(tails > 0);
+}
+
+#[test]
+fn a_copy_behind_a_slow_link_is_kept_or_set_aside() {
+    for (good, delay_ms) in (0..3).flat_map(|good| [200, 400, 700].map(|delay_ms| (good, delay_ms))) {
+        let (mut cluster, topic) = with_damaged_record(good);
+        cluster.slow_links = (vec![good], delay_ms);
+        cluster.restart(good);
+        cluster.advance(5 * WAIT_MS);
+        cluster.slow_links.1 = 0;
+        cluster.advance(20_000);
+        if cluster.values(others(good)[0], topic) != ["kept", LAST] {
+            println!("node {good} is {delay_ms} ms away");
+            let report = report(&mut cluster, good, false);
+            assert_eq!(exported(&mut cluster, good, &report), [LAST]);
+        }
+    }
+}
+
+#[test]
+fn a_voter_that_responds_but_shows_no_log_is_still_awaited() {
+    let (mut cluster, _) = with_damaged_record(0);
+    let [lagging, damaged] = others(0);
+    cluster.cut(0, lagging);
+    cluster.loses = Some((damaged, |one| matches!(one.message, Message::VoteRequest { last, .. } if last.index.0 > 0)));
+    cluster.restart(0);
+    cluster.advance(3_000);
+    cluster.kill(0);
+    cluster.loses = None;
+    cluster.advance(10_000);
+    assert!(withholds_vote(&mut cluster, damaged));
+    cluster.advance(WAIT_MS);
+    assert!(reports_loss(&mut cluster, damaged));
+}
+
+#[test]
+fn a_damaged_write_stays_until_its_doubt_is_stored() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 3);
+    damage(&mut cluster, 0, |cluster| cluster.append(0, topic, LAST));
+    let [_, damaged] = others(0);
+    let (disk, config) = cluster.down(damaged);
+    disk.fail("write", "doubts", DiskError::ENOSPC);
+    assert!(recover(disk, config, ShardId(0), &Default::default()).is_err());
+    disk.heal();
+    others(0).into_iter().for_each(|node| cluster.restart(node));
+    cluster.until(|cluster| withholds_vote(cluster, damaged));
 }
 
 #[test]
