@@ -29,7 +29,8 @@ use crate::config::limits::CACHE_OPERATION_BYTES;
 pub(crate) enum Start {
     Earliest,
     Latest,
-    Offset(Offset),
+    /// With the leader epoch of the batch before it, or 0.
+    Offset(Offset, u32),
     Time(WallMs),
     Last(u64),
     Cursor(String),
@@ -311,6 +312,7 @@ pub(crate) struct Resubscribe {
     pub(crate) subscription: SubscriptionId,
     pub(crate) partition: PartitionId,
     pub(crate) next: Offset,
+    pub(crate) after_epoch: u32,
     pub(crate) credit: u64,
     pub(crate) filter: Option<Filter>,
 }

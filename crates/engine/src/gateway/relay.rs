@@ -148,6 +148,8 @@ impl Relays {
                 partitioning_version: 0,
                 filter: relay.filter.clone(),
                 work: relay.work.clone(),
+                // Only an owner that has kept the session continues it, and that has lost nothing.
+                after_epoch: 0,
             })
         };
         let subscriptions = self.by_id.iter_mut().filter_map(list).collect();

@@ -259,7 +259,7 @@ impl Partition {
             }
         }
         if is_new {
-            self.stream.loss.note_terms(self.state.term, entry.term);
+            self.stream.loss.note_terms(self.state.term, entry.term, self.state.next_offset);
             (self.state.index, self.state.term) = (entry.index, entry.term);
             self.state.stream.transactions.publish_to(&mut self.log.visibility);
             self.files.checkpoints.applied(bytes);

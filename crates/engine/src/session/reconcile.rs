@@ -58,7 +58,9 @@ pub(crate) fn reconcile<'a>(
                 if outcome != ReconcileOutcome::Missing {
                     let (next, credit) = (Offset(listed.next_offset), listed.credit_bytes);
                     let filter = Filter::new(listed.filter.clone())?;
-                    continued.push((Resubscribe { subscription, partition, next, credit, filter }, listed));
+                    let after_epoch = listed.after_epoch;
+                    continued
+                        .push((Resubscribe { subscription, partition, next, after_epoch, credit, filter }, listed));
                 }
                 proto::ReconciledSubscription {
                     subscription_id: subscription.0,

@@ -166,6 +166,7 @@ pub(super) fn resubscribe(core: &mut Core, key: SessionKey, (resubscribe, entry)
                 partitioning_version: 0,
                 filter: entry.filter.clone(),
                 work: entry.work.clone(),
+                after_epoch: entry.after_epoch,
             });
             let origin = Origin::internal(core.env.shard, session, Op::Subscribe, subscription);
             core.sessions.charge(origin);

@@ -381,6 +381,7 @@ fn the_largest_requests_that_have_bounds_of_their_own_are_no_larger_than_a_reque
         partitioning_version: 1,
         filter: filter.clone().collect(),
         work: None,
+        after_epoch: 0,
     };
     let policy = ReconcilePolicy::Restore as i32;
     let list = proto::Reconcile { policy, subscriptions: (0..1_000).map(listed).collect() };

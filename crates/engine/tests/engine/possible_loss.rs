@@ -4,10 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use lockgate_engine::{NodeConfig, recover};
-use lockgate_wire::{ShardId, proto};
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::{ErrorKind, ShardId, proto};
 
 use crate::moving::follow;
-use crate::support::{Cluster, FaultyDisk, Node, Rig, batch, config, member};
+use crate::support::{Cluster, FaultyDisk, Node, Rig, batch, config, member, subscribe};
 
 const INTERVAL: &[(&str, &str)] = &[("fsync", "interval(60s)")];
 
@@ -177,4 +178,24 @@ fn what_a_start_syncs_until_it_knows_the_newest_catalog_hides_no_loss_that_comes
     let told: proto::DescribeTopicOk = rig.cluster.ask(own, rig.connections[own], &describe, Bytes::new()).unwrap();
     assert_eq!(told.partitions[0].last_possible_loss.as_ref().map(|loss| loss.from_offset), Some(1));
     assert_eq!(rig.read(own, 0), ["kept", "next"]);
+}
+
+#[test]
+fn a_reader_of_lost_records_cannot_continue_among_the_new_ones() {
+    let (mut node, topic) = begin(INTERVAL);
+    publish(&mut node, topic, 0..3);
+    node.advance(61_000);
+    publish(&mut node, topic, 3..5);
+    let resume = |node: &mut Node, offset, after_epoch| {
+        let (c, request) = (node.connect(0), subscribe(1, (topic, 0), At::Offset(offset), 1));
+        node.try_ask::<_, proto::SubscribeOk>(c, &proto::Subscribe { after_epoch, ..request })
+    };
+    let old = resume(&mut node, 5, 0).unwrap().leader_epoch;
+    node.disk.lose_unsynced();
+    let mut node = reboot(node);
+    publish(&mut node, topic, 3..10);
+    let error = resume(&mut node, 5, old).unwrap_err();
+    assert_eq!((error.kind, error.details.high_watermark), (ErrorKind::OffsetOutOfRange, Some(3)));
+    let new = resume(&mut node, 3, old).unwrap().leader_epoch;
+    resume(&mut node, 5, new).unwrap();
 }

@@ -32,6 +32,7 @@ fn listed(id: u64, (topic_id, partition): (u64, u32), next_offset: u64) -> proto
         partitioning_version,
         filter: BTreeMap::new(),
         work: None,
+        after_epoch: 0,
     }
 }
 

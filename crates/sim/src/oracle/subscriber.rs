@@ -120,6 +120,7 @@ impl Subscriber {
             partitioning_version: 0,
             filter: patterns(min_records),
             work: None,
+            after_epoch: 0,
         });
         self.in_flight = Some((request, Request::Subscribe { at: io.now }));
         let known_end = io.board.known_end(partition);
@@ -173,6 +174,7 @@ impl Subscriber {
             partitioning_version: 0,
             filter: patterns(reading.min_records),
             work: None,
+            after_epoch: 0,
         };
         let request = io.request(&proto::Reconcile { policy: policy as i32, subscriptions: vec![listed] });
         self.in_flight = Some((request, Request::Reconcile(policy)));

@@ -227,6 +227,7 @@ fn check_message(v: &FrameVector) {
                 partitioning_version: small(one, "partitioning_version"),
                 filter: BTreeMap::new(),
                 work: None,
+                after_epoch: 0,
             };
             let policy = proto::ReconcilePolicy::from_str_name(&text(f, "policy")).expect("a policy").into();
             let subscriptions = f["subscriptions"].as_array().expect("subscriptions").iter().map(listed).collect();

@@ -191,16 +191,19 @@ impl Membership {
             ClientError::Refused(Error {
                 kind: ErrorKind::MemberUnknown | ErrorKind::PartitionNotOwned | ErrorKind::GroupNotFound,
                 ..
-            }) => {
-                self.lose_partitions(error);
-                self.lost_instance = self.has_joined().then_some(self.instance);
-                (self.instance, self.epoch) = (self.rng.next().max(1), 0);
-            }
+            }) => self.rejoin(error),
             _ => {
                 self.lose_partitions(error.clone());
                 self.fail(error);
             }
         }
+    }
+
+    /// Drops all partitions and positions, and joins as a new instance.
+    pub(crate) fn rejoin(&mut self, error: ClientError) {
+        self.lose_partitions(error);
+        self.lost_instance = self.has_joined().then_some(self.instance);
+        (self.instance, self.epoch) = (self.rng.next().max(1), 0);
     }
 
     fn lose_partitions(&mut self, error: ClientError) {

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_wire::Offset;
 use lockgate_wire::batch::{BatchHeader, DecodedBatch, MAX_DECOMPRESSED_BYTES, Record, decode};
 use lockgate_wire::filter::Filter;
+use lockgate_wire::proto::Advice;
+use lockgate_wire::{Error, ErrorKind, Offset};
 
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
@@ -167,4 +168,17 @@ pub(super) fn span(header: &BatchHeader) -> Result<(Offset, Offset), String> {
     let records =
         u64::try_from(header.last_offset_delta).map_err(|_| "a batch has a negative record count".to_owned())? + 1;
     Ok((Offset(base), Offset(base.saturating_add(records))))
+}
+
+/// The failure of a partition whose subscription was refused; `None` if a retry can succeed.
+pub(super) fn failure(partition: u32, error: &Error) -> Option<ClientError> {
+    match (error.kind, error.advice()) {
+        (ErrorKind::OffsetOutOfRange, _) => Some(ClientError::OffsetOutOfRange {
+            partition,
+            earliest: Offset(error.details.earliest_offset.unwrap_or(0)),
+            high_watermark: Offset(error.details.high_watermark.unwrap_or(0)),
+        }),
+        (_, Advice::Terminal) => Some(ClientError::from_terminal(error.clone())),
+        (_, Advice::Retry | Advice::Redirect | Advice::Unknown) => None,
+    }
 }

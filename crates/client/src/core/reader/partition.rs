@@ -9,12 +9,11 @@
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchHeader, split};
-use lockgate_wire::error::Advice;
 use lockgate_wire::proto::ReconcileOutcome;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Offset, Op, OutFrame, proto};
 
 use super::Terms;
-use super::item::{Chunk, Taken, span};
+use super::item::{Chunk, Taken, failure, span};
 use super::status::Status;
 use super::zone::{ZONE_PAUSE_MS, ZoneChoice};
 use crate::core::context::{Context, Owner, is_about_leader};
@@ -22,7 +21,6 @@ use crate::core::ids::Way;
 use crate::core::retry::Backoff;
 use crate::core::timers::{Alarm, TimerKey};
 use crate::core::{Output, SubscriptionState};
-use crate::error::ClientError;
 
 /// Credit that is left is made whole after this long, however much it is: the broker may have a batch that is larger than that,
 /// and than any was when the reader was opened.
@@ -43,6 +41,8 @@ pub(super) struct Partition {
     start: proto::StartPosition,
     /// Unknown until the first subscription was answered.
     pub(super) position: Option<Offset>,
+    /// The leader epoch of the last batch, and the position after it.
+    last_batch: (u32, Offset),
     /// The first position.
     pub(super) opened_at: Option<Offset>,
     /// Where to stop, once known.
@@ -94,6 +94,7 @@ impl Partition {
             waits_for_leader: false,
             start,
             position: None,
+            last_batch: (0, Offset(0)),
             opened_at: None,
             end: None,
             high_watermark: Offset(0),
@@ -154,6 +155,7 @@ impl Partition {
             partitioning_version: terms.topic.partitioning_version,
             filter: terms.patterns(),
             work: None,
+            after_epoch: self.after_epoch(),
         };
         let frame = OutFrame::request(self.request, &subscribe);
         context.request(way, self.request, Owner::Subscription(terms.key, self.place), frame);
@@ -201,6 +203,10 @@ impl Partition {
         self.alarm.arm(&mut context.timers, TimerKey::Reader(terms.key, self.place), at);
     }
 
+    fn after_epoch(&self) -> u32 {
+        if self.position == Some(self.last_batch.1) { self.last_batch.0 } else { 0 }
+    }
+
     fn free_bytes(&self, terms: &Terms) -> u64 {
         terms.window_bytes.saturating_sub(self.queued_bytes)
     }
@@ -225,6 +231,7 @@ impl Partition {
             partitioning_version: terms.topic.partitioning_version,
             filter: terms.patterns(),
             work: None,
+            after_epoch: self.after_epoch(),
         })
     }
 
@@ -365,6 +372,7 @@ impl Partition {
                 self.lose(context, terms, format!("offsets {position} to {base} were skipped"), items);
                 return Ok(());
             }
+            self.last_batch = (u32::try_from(header.leader_epoch).unwrap_or(0), after);
             let wanted = after > position && self.end.is_none_or(|end| position < end);
             if !wanted {
                 returned += batch.len() as u64;
@@ -520,17 +528,7 @@ impl Partition {
     }
 
     fn refused(&mut self, context: &mut Context, terms: &Terms, error: Error, items: &mut Vec<Taken>) {
-        let failure = match (error.kind, error.advice()) {
-            (ErrorKind::OffsetOutOfRange, _) => ClientError::OffsetOutOfRange {
-                partition: self.number,
-                earliest: Offset(error.details.earliest_offset.unwrap_or(0)),
-                high_watermark: Offset(error.details.high_watermark.unwrap_or(0)),
-            },
-            (_, Advice::Terminal) => ClientError::from_terminal(error),
-            (_, Advice::Retry | Advice::Redirect | Advice::Unknown) => {
-                return self.put_off(context, terms, error, items);
-            }
-        };
+        let Some(failure) = failure(self.number, &error) else { return self.put_off(context, terms, error, items) };
         self.state = State::Ended;
         self.tell_state(context, terms, SubscriptionState::Lost { reason: failure.to_string() });
         self.tell_state(context, terms, SubscriptionState::Ended);

@@ -184,6 +184,7 @@ impl Partition {
         context.subscribed(self.subscription, way, terms.key, self.number);
         let start = |tag| proto::StartPosition { at: Some(proto::start_position::At::Offset(tag)) };
         let subscribe = proto::Subscribe {
+            after_epoch: 0,
             subscription_id: self.subscription,
             topic_id: terms.topic.id.0,
             partition: self.number,

@@ -158,6 +158,13 @@ impl Feeds {
                 member.passed(id, earliest);
                 Polled::Item(GroupItem::Skipped { partition: member.assignment().name_of(id), resumed_at: earliest })
             }
+            // The partition has lost records that this member has read, and the broker rewinds the group.
+            Err(error @ ClientError::OffsetOutOfRange { high_watermark, .. })
+                if feed.opening.is_none() && member.assignment().position(id) > Some(high_watermark) =>
+            {
+                member.rejoin(error);
+                return Ok(Polled::Empty);
+            }
             result => return result,
         };
         self.open(state, now, member, id, partitions).map(|()| polled)

@@ -1,9 +1,12 @@
 //! Which committed offsets go back after their partition has [lost records](crate::service::stream).
+//!
+//! A member may have read further than it has committed. So the groups that read the topic also lose their members, which
+//! join again and continue at the committed offsets.
 
 use lockgate_wire::proto::{GroupOffset, RewindOffsets};
 use lockgate_wire::{PartitionId, TopicId};
 
-use super::state::Groups;
+use super::state::{Groups, Membership};
 
 /// A log entry that rewinds the offsets of all groups in one partition.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -48,9 +51,22 @@ impl Rewind {
             .filter_map(|(name, group)| self.of(group.offsets.get(&self.id())?).map(|offset| (name.clone(), offset)))
     }
 
-    /// Whether it changes any offset, committed or in an open transaction.
+    /// The groups whose members read the topic, each with the change that removes them.
+    pub(super) fn evictions<'a>(&'a self, groups: &'a Groups) -> impl Iterator<Item = (String, Membership)> {
+        let readers = groups
+            .by_name
+            .iter()
+            .filter(|(_, group)| group.members.values().any(|member| member.topics.contains(&self.topic)));
+        readers.map(|(name, group)| {
+            let (generation, removed) = (group.generation + 1, group.members.keys().cloned().collect());
+            (name.clone(), Membership { generation, removed, is_consumer: group.was_consumer, ..Membership::default() })
+        })
+    }
+
+    /// Whether it changes any member or offset, committed or in an open transaction.
     pub(super) fn changes(&self, groups: &Groups) -> bool {
         self.committed(groups).next().is_some()
+            || self.evictions(groups).next().is_some()
             || groups.pending.frozen().any(|(_, one)| self.of(&one.offset).is_some())
     }
 }

@@ -478,6 +478,7 @@ impl Machine for Groups {
             Some(Action::Rewind(rewind)) => {
                 Vec::from_iter(rewind.committed(self)).into_iter().for_each(|(name, to)| self.put_offset(&name, to));
                 self.pending.replace(|offset| rewind.of(offset));
+                Vec::from_iter(rewind.evictions(self)).iter().for_each(|(name, all)| self.change_members(name, all));
                 Ok(Some(proto::RewindOffsetsOk {}.into()))
             }
             None => Ok(None),

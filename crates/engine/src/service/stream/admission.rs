@@ -74,7 +74,7 @@ pub(crate) fn publish(
 pub(crate) fn subscribe(admission: &mut Admission<'_>, body: &proto::Subscribe) -> Result<Admitted<'static>, Error> {
     let subscription = admission.subscription_id(body.subscription_id)?;
     let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
-    let (start, credit, filter) = (start(body.start.as_ref())?, body.credit_bytes, Filter::new(body.filter.clone())?);
+    let (start, credit, filter) = (start(body)?, body.credit_bytes, Filter::new(body.filter.clone())?);
     Ok(stream(partition, StreamRequest::Subscribe { subscription, start, credit, filter }))
 }
 
@@ -186,12 +186,12 @@ fn cursor_name(name: &str) -> Result<String, Error> {
     Ok(name.to_owned())
 }
 
-fn start(start: Option<&proto::StartPosition>) -> Result<Start, Error> {
-    Ok(match start.and_then(|start| start.at.as_ref()) {
+fn start(body: &proto::Subscribe) -> Result<Start, Error> {
+    Ok(match body.start.as_ref().and_then(|start| start.at.as_ref()) {
         None => return Err(invalid("a subscription needs a start position")),
         Some(At::Earliest(_)) => Start::Earliest,
         Some(At::Latest(_)) => Start::Latest,
-        Some(At::Offset(offset)) => Start::Offset(Offset(*offset)),
+        Some(At::Offset(offset)) => Start::Offset(Offset(*offset), body.after_epoch),
         Some(At::TimestampMs(time)) => Start::Time(WallMs(*time)),
         Some(At::Last(count)) => Start::Last(*count),
         Some(At::Cursor(name)) => Start::Cursor(cursor_name(name)?),

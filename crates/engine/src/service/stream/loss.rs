@@ -12,7 +12,7 @@
 use lockgate_catalog::settings::Fsync;
 use lockgate_consensus::{GroupStatus, SKIPPED_TERMS};
 use lockgate_storage::journal::{JournalKind, Purpose};
-use lockgate_wire::Term;
+use lockgate_wire::{Offset, Term};
 
 use super::context::StreamContext;
 use super::rewind::Rewinder;
@@ -39,6 +39,8 @@ pub(crate) struct LossMarker {
     pub(super) logged_boot: Option<u64>,
     /// A damaged write may have had entries from before this term; 0: none did.
     suspected_in: Term,
+    /// The log's end at a gap in its terms. A leader of release 0.6.0 appends records without reporting that.
+    skipped_at: Option<Offset>,
     pub(crate) rewinder: Rewinder,
 }
 
@@ -49,9 +51,10 @@ impl LossMarker {
     }
 
     /// An entry of `term` is applied after one of `before`. A gap shows that a replica in doubt has given up waiting.
-    pub(crate) fn note_terms(&mut self, before: Term, term: Term) {
+    pub(crate) fn note_terms(&mut self, before: Term, term: Term, end: Offset) {
         if term.0 >= before.0 + SKIPPED_TERMS {
             self.suspect(term);
+            self.skipped_at = Some(end);
         }
     }
 
@@ -115,6 +118,7 @@ impl LossMarker {
         }
         let lost_ms = (lost_power || has_lost_more).then_some(cx.env.now.wall.0);
         let lost_from = assignment.recovery.filter(|_| is_recovered).and_then(|recovery| recovery.high_watermark);
+        let lost_from = lost_from.or(self.skipped_at.filter(|_| is_suspected).map(|end| end.0));
         let rewinds = lost_ms.is_some() && Rewinder::is_needed(cx, topic);
         let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms, lost_from, rewinds }));
         let Ok(proposed) = cx.raft.host.propose(cx.replica.group, context, data) else {

@@ -4,6 +4,7 @@ use lockgate_wire::proto::{self, Isolation};
 use lockgate_wire::{Offset, WallMs};
 
 use super::context::StreamContext;
+use super::rewind;
 use crate::api::{Closed, Origin, ReaderId, Reply, Resubscribe, SessionRef, Start};
 use crate::log::readers::{Goal, Search, Subscribe, offsets, out_of_range};
 
@@ -14,7 +15,10 @@ pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start:
     let next = match start {
         Start::Earliest => first,
         Start::Latest => end,
-        Start::Offset(offset) => offset,
+        Start::Offset(offset, after_epoch) => match rewind::check_position(cx, offset, after_epoch) {
+            Ok(()) => offset,
+            Err(error) => return cx.outbox.reject(subscribe.origin, &error),
+        },
         Start::Last(count) => Offset(cx.log.records_end().unwrap_or(end).0.saturating_sub(count)).max(first),
         Start::Cursor(name) => cx.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
         // The record may be among those that only the leader still has.
@@ -33,9 +37,10 @@ pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start:
 
 /// A subscription of a resumed session goes on where its client says.
 pub(crate) fn resubscribe(cx: &mut StreamContext<'_>, session: SessionRef, request: Resubscribe) {
-    let Resubscribe { subscription, next, credit, filter, .. } = request;
-    let error = match cx.replica.phase {
+    let Resubscribe { subscription, next, after_epoch, credit, filter, .. } = request;
+    let error = match rewind::check_position(cx, next, after_epoch) {
         _ if !cx.replica.may_be_read(cx.env, cx.raft) => cx.replica.refusal(),
+        Err(error) => error,
         _ if next >= cx.log.start() && next <= cx.log.end() => {
             let id = ReaderId::Subscription(session, subscription);
             return cx.readers.begin(id, next, (credit, filter));

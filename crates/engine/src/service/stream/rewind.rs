@@ -3,7 +3,7 @@
 //!
 //! The entry that reports the loss makes the rewind pending, and a later one ends it, so the next leader continues it.
 //! Publishes wait meanwhile, so that every position beyond the log's end is known to be stale. That wait is bounded, since
-//! a coordinator may stay down. Only the time of a commit then tells whether it has preceded the loss.
+//! a coordinator may stay down. Its groups then go back later, and may read records twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use lockgate_catalog::features::LEVEL_1;
 use lockgate_catalog::view::TopicView;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::group::GROUPS_TOPIC;
-use lockgate_wire::{LogIndex, MonoTime, PartitionId, proto};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, proto};
 
 use super::context::StreamContext;
 use crate::api::Outcome;
@@ -23,6 +23,8 @@ use crate::service::{Change, entry, keeps_data_in_state};
 /// The longest that publishes wait.
 const HOLD_MS: u64 = 10_000;
 const RETRY_MS: u64 = 200;
+/// The same after that wait.
+const LATE_RETRY_MS: u64 = 2_000;
 /// How often the leader checks whether the entry that starts the rewind is applied.
 const APPLY_MS: u64 = 10;
 
@@ -45,7 +47,7 @@ pub(crate) struct Rewinder(Option<Box<Progress>>);
 
 #[derive(Default)]
 struct Progress {
-    /// The entry that makes it pending.
+    /// The entry that makes it pending; 0 if an earlier leader has proposed that.
     index: LogIndex,
     holds_until: MonoTime,
     next_attempt: MonoTime,
@@ -110,7 +112,8 @@ impl Rewinder {
         let is_applied = cx.state.index >= progress.index;
         let is_due = progress.next_attempt <= now;
         if is_due {
-            progress.next_attempt = now.plus_ms(if is_applied { RETRY_MS } else { APPLY_MS });
+            let retry_ms = if now < progress.holds_until { RETRY_MS } else { LATE_RETRY_MS };
+            progress.next_attempt = now.plus_ms(if is_applied { retry_ms } else { APPLY_MS });
         }
         // A stale view may lack the coordinators, or a fence.
         let Some(rewind) = cx.state.stream.rewind.filter(|_| is_applied && !cx.env.is_behind) else { return };
@@ -138,19 +141,40 @@ impl Progress {
             return;
         }
         let own = cx.replica.partition;
-        // No new record was committed within the wait. Half of it allows for a difference between the clocks.
-        let has_grown = cx.log.end().0 > rewind.end;
+        // An earlier leader may have rewound this coordinator long ago, and its groups may have read new records since. No
+        // new record was committed within the wait. Half of it allows for a difference between the clocks.
+        let may_have_advanced = self.index == LogIndex(0) && cx.log.end().0 > rewind.end;
         let request = proto::RewindOffsets {
             topic_id: coordinator.topic.0,
             partition: coordinator.partition,
             lost_topic_id: own.topic.0,
             lost_partition: own.partition,
             offset: rewind.to,
-            committed_before_ms: has_grown.then_some(rewind.found_ms.saturating_add_unsigned(HOLD_MS / 2)),
+            committed_before_ms: may_have_advanced.then_some(rewind.found_ms.saturating_add_unsigned(HOLD_MS / 2)),
         };
         let ticket = cx.outbox.leader_rpc.send(cx.env.now.mono, (own, coordinator), request.into());
         self.in_flight.insert(ticket, coordinator.partition);
     }
+}
+
+/// Checks the position of a reader whose last batch had this leader epoch; 0 if that is unknown.
+pub(super) fn check_position(cx: &StreamContext<'_>, next: Offset, after_epoch: u32) -> Result<(), Error> {
+    let (id, stream) = (cx.replica.partition, &cx.state.stream);
+    // A group's member is about to get another position.
+    let is_rewinding = |rewind: Rewind| cx.env.now.wall.0.abs_diff(rewind.found_ms) < HOLD_MS;
+    if next > cx.log.end() && stream.rewind.is_some_and(is_rewinding) {
+        return Err(Error::new(
+            ErrorKind::Recovering,
+            format!("partition {id} is rewinding its groups; retry shortly"),
+        ));
+    }
+    let lost = stream.loss.filter(|loss| next > loss.from && (1..loss.term.0).contains(&after_epoch.into()));
+    let Some(from) = lost.map(|loss| loss.from) else { return Ok(()) };
+    let message =
+        format!("partition {id} has lost the records from offset {from} on, so {next} is no longer the next one");
+    let mut error = Error::new(ErrorKind::OffsetOutOfRange, message);
+    (error.details.earliest_offset, error.details.high_watermark) = (Some(cx.log.start().0), Some(from.0));
+    Err(error)
 }
 
 /// The command that moves the fences back which the log has lost, if there are any. Readers of the partitions that were

@@ -93,14 +93,16 @@ fn a_repair_rewinds_a_group() {
 }
 
 #[test]
-fn a_power_loss_lowers_the_fence_of_an_expansion() {
-    let mut group = ahead_of_the_disk(Layout::Standalone);
-    group.expand(2);
-    assert_eq!(group.brokers.topology("orders").growths[0].fences, [5]);
-    lose_power(&mut group);
-    group.brokers.advance(2_000);
-    let end: proto::ListOffsetsOk =
-        group.brokers.call(("orders", 0), &proto::ListOffsets { topic_id: group.topic, ..Default::default() }).unwrap();
-    assert_eq!(group.brokers.topology("orders").growths[0].fences, [end.high_watermark]);
-    assert_eq!(group.offsets(), [(0, end.high_watermark)]);
+fn a_member_that_may_have_read_lost_records_has_to_join_again() {
+    for layout in Layout::ALL {
+        let mut group = ahead_of_the_disk(layout);
+        let mut member = group.join("running");
+        group.commit(&member, &[(0, 2)]).unwrap();
+        lose_power(&mut group);
+        (0..3).for_each(|_| _ = append(&mut group));
+        assert_eq!(group.commit(&member, &[(0, 6)]), Err(ErrorKind::MemberUnknown));
+        assert_eq!(group.heartbeat(&mut member).unwrap_err().kind, ErrorKind::MemberUnknown);
+        assert_eq!(group.join("running").committed(), [Some(2)]);
+        group.brokers.assert_idle();
+    }
 }

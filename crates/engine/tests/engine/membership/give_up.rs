@@ -59,3 +59,22 @@ fn the_groups_of_a_partition_that_is_given_up_restart_at_0() {
     cluster.append(other, topic, "new");
     assert_eq!(group_offset(&mut cluster, other, topic, None), 0);
 }
+
+#[test]
+fn the_fence_of_a_partition_that_is_given_up_goes_back_to_0() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 1);
+    cluster.append(0, topic, "lost");
+    let _: proto::AddPartitionsOk = cluster.call(0, &proto::AddPartitions { name: TOPIC.into(), partitions: 2 });
+    cluster.advance(3_000);
+    let fences = |cluster: &mut Cluster, node| {
+        let topology: proto::TopologyOk = cluster.call(node, &proto::Topology { topics: vec![TOPIC.into()] });
+        topology.topics[0].growths[0].fences.clone()
+    };
+    assert_eq!(fences(&mut cluster, 0), [1]);
+    let holder = cluster.partition(0).leader_node as usize - 1;
+    let other = (holder + 1) % 3;
+    cluster.kill(holder);
+    give_up(&mut cluster, other).unwrap();
+    cluster.until(|cluster| fences(cluster, other) == [0]);
+}

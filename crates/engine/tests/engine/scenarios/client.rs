@@ -58,6 +58,7 @@ impl Story {
                     partitioning_version: 0,
                     filter: BTreeMap::new(),
                     work: None,
+                    after_epoch: 0,
                 };
                 let policy = match line.option("policy", String::new()).as_str() {
                     "restore" => proto::ReconcilePolicy::Restore,

@@ -34,6 +34,7 @@ use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::Level;
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
 use crate::assertions::impossible;
+use crate::config::limits::NAMED_MAX;
 use crate::memory::pools::{Footprint, Pool};
 use crate::runtime::Env;
 use crate::runtime::{Outbox, Ticket};
@@ -60,12 +61,18 @@ pub(crate) struct Coordinator {
     view_version: u64,
     /// Commits and deletions in flight, with their groups.
     proposed: VecDeque<(LogIndex, Origin, String)>,
+    /// The last entry that rewinds offsets. There are no rosters until it is applied.
+    rewound_at: LogIndex,
     expiry: Expiry,
     feed: Feed,
     lag: LagMeter,
     shares: ShareCoordinator,
     /// An entry was proposed late in the round, so another round has to write it.
     has_unwritten: bool,
+}
+
+fn rewinding() -> Error {
+    Error::new(ErrorKind::Recovering, "the coordinator is rewinding offsets after a loss of records; retry shortly")
 }
 
 impl Coordinator {
@@ -91,6 +98,13 @@ impl Coordinator {
         );
         if needs_consumer_group && groups.get(&name).is_none() {
             groups.shares.check_unused(&name, || wrong_kind_remedy(&view, access.principal, &name, &request.op))?;
+        }
+        let needs_roster = matches!(
+            request.op,
+            GroupOp::Heartbeat(_) | GroupOp::Leave { .. } | GroupOp::Classic(_) | GroupOp::Consumer(_)
+        );
+        if needs_roster && cx.state.index < self.rewound_at {
+            return Err(rewinding());
         }
         let action = match request.op {
             GroupOp::Share(share) => match self.shares.handle(cx, &name, access.principal, &share)? {
@@ -146,19 +160,16 @@ impl Coordinator {
                 cx.outbox.respond(origin, proto::DeleteOffsetsOk {});
                 return Ok(());
             }
-            // A commit that is in flight may be beyond the loss too.
-            GroupOp::Rewind(request) if self.proposed.is_empty() && !Rewind::from(&request).changes(groups) => {
+            GroupOp::Rewind(request) if !Rewind::from(&request).changes(groups) => {
                 cx.outbox.respond(origin, proto::RewindOffsetsOk {});
                 return Ok(());
             }
             GroupOp::Rewind(request) => {
                 let rewind = Rewind::from(&request);
-                let count = rewind.committed(groups).count();
-                if count > 0 {
+                for (group, _) in rewind.committed(groups).take(NAMED_MAX) {
                     let (id, offset) = (rewind.id(), rewind.offset);
-                    let message = format!(
-                        "{count} consumer groups go back to offset {offset} of partition {id}, which has lost records"
-                    );
+                    let message =
+                        format!("group {group} goes back to offset {offset} of partition {id}, which has lost records");
                     cx.outbox.log(Level::Warn, message);
                 }
                 Action::Rewind(rewind)
@@ -179,9 +190,21 @@ impl Coordinator {
                 Action::Delete(())
             }
         };
+        let is_rewind = matches!(action, Action::Rewind(_));
         let index = cx.propose(Change::Group(GroupChange { name: name.clone(), action: Some(action) }))?;
+        if is_rewind {
+            self.drop_rosters(cx.outbox, index);
+        }
         self.proposed.push_back((index, origin, name));
         Ok(())
+    }
+
+    /// The entry at `index` removes members. Once it is applied, the rosters are restored as by a new leader.
+    fn drop_rosters(&mut self, outbox: &mut Outbox, index: LogIndex) {
+        (self.rewound_at, self.view_version) = (index, 0);
+        self.visits.clear();
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, rewinding().message);
+        std::mem::take(&mut self.rosters).into_values().for_each(|roster| roster.end(outbox, &rewinding(), &unknown));
     }
 
     fn mark_rebalancing(&self, group: &mut proto::GroupSummary) {
@@ -266,7 +289,8 @@ impl Service for Coordinator {
         self.feed.run(cx, is_stopping);
         self.has_unwritten = self.shares.run(cx);
         // Topics may have been expanded or deleted. A new leader also finds its groups here.
-        if std::mem::replace(&mut self.view_version, cx.env.view.version) != self.view_version {
+        let has_rosters = cx.state.index >= self.rewound_at;
+        if has_rosters && std::mem::replace(&mut self.view_version, cx.env.view.version) != self.view_version {
             let view = &cx.env.view;
             for (name, group) in cx.state.groups.by_name.iter() {
                 if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
