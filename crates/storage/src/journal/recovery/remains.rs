@@ -71,26 +71,33 @@ impl Remains<'_> {
         let mut at = WRITE_HEADER_BYTES;
         // A valid header shows that the sector with its checksum is new.
         let mut new_sector = 0;
-        for _ in 0..header.count {
+        for later in (0..header.count).rev() {
             let Some(raw) = self.bytes.get(at..at + RECORD_HEADER_BYTES) else {
                 return Finding { cause: cause.or(Some(Cause::Unknown)), groups: None };
             };
             let Some((record, after)) = RecordHeader::decode(raw, chain) else {
-                let judge = || self.judge(at..at + RECORD_HEADER_BYTES, RecordHeader::syndrome(raw, chain), new_sector);
+                // An old header in the same place has a similar end, but another checksum.
+                let (syndrome, similar_from) = (RecordHeader::syndrome(raw, chain), self.sector(at) + 1);
+                let judge = || self.judge(at..at + RECORD_HEADER_BYTES, syndrome, new_sector, similar_from);
                 return Finding { cause: Some(cause.unwrap_or_else(judge)), groups: None };
             };
             groups.insert(record.group);
             chain = after;
             new_sector = self.sector(at);
             let body = at + RECORD_HEADER_BYTES..at + RECORD_HEADER_BYTES + record.body_bytes as usize;
+            at += record_bytes(record.body_bytes as usize);
             if cause.is_none() {
                 cause = match self.bytes.get(body.clone()).map(|bytes| crc32c::crc32c(bytes) ^ record.body_crc) {
                     Some(0) => None,
-                    Some(syndrome) => Some(self.judge(body, syndrome, new_sector)),
+                    Some(syndrome) => {
+                        // After a single error, the next header is valid.
+                        let next = self.bytes.get(at..).and_then(|rest| RecordHeader::decode(rest, chain));
+                        let similar_from = if later == 0 || next.is_some() { usize::MAX } else { 0 };
+                        Some(self.judge(body, syndrome, new_sector, similar_from))
+                    }
                     None => Some(Cause::Unknown),
                 };
             }
-            at += record_bytes(record.body_bytes as usize);
         }
         Finding { cause, groups: Some(groups) }
     }
@@ -110,8 +117,9 @@ impl Remains<'_> {
         }
     }
 
-    /// Judges bytes whose checksum differs from the expected one by `syndrome`.
-    fn judge(self, range: Range<usize>, syndrome: u32, new_sector: usize) -> Cause {
+    /// Judges bytes whose checksum differs from the expected one by `syndrome`. From the sector `similar_from` on, old data
+    /// may differ from them by only a few bits.
+    fn judge(self, range: Range<usize>, syndrome: u32, new_sector: usize, similar_from: usize) -> Cause {
         let sectors = self.sector(range.start).max(new_sector + 1)..self.sector(range.end - 1) + 1;
         let is_blank = |sector: usize| {
             self.medium == Medium::Zeros
@@ -124,7 +132,8 @@ impl Remains<'_> {
                 Medium::Zeros => is_blank(sector),
                 // Much of an earlier write is padding.
                 Medium::Stale | Medium::Ring => {
-                    sectors.contains(&sector) && (part().count() < SHORT_PART_BYTES || part().all(|byte| byte == 0))
+                    let is_plain = || part().count() < SHORT_PART_BYTES || part().all(|byte| byte == 0);
+                    sectors.contains(&sector) && (sector >= similar_from || is_plain())
                 }
             }
         };

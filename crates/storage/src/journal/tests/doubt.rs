@@ -63,6 +63,21 @@ fn old_padding_in_place_of_a_few_set_bits_is_not_damage() {
 }
 
 #[test]
+fn an_old_sector_of_a_similar_write_is_not_damage() {
+    let mut rig = reusing(JournalKind::Synced);
+    open_reused(&mut rig);
+    // Only the third record's counter is in the second sector.
+    let filler = SECTOR_BYTES + 8 - WRITE_HEADER_BYTES - 3 * RECORD_HEADER_BYTES;
+    let [old, new] = [(); 2].map(|()| {
+        [(2, filler), (3, 0), (4, 0)].into_iter().for_each(|(group, bytes)| _ = rig.append(group, bytes));
+        rig.write()
+    });
+    let second = |write: &JournalWrite| write.offset as usize + SECTOR_BYTES;
+    rig.change(&new.path, |bytes| bytes.copy_within(second(&old)..second(&old) + SECTOR_BYTES, second(&new)));
+    assert!(!rig.doubts()[0].is_corrupt);
+}
+
+#[test]
 fn the_doubt_covers_the_writes_that_were_in_flight_with_the_damaged_one() {
     let mut rig = Rig::new(JournalKind::Synced);
     rig.write_blocks(1, 1);
