@@ -190,7 +190,7 @@ fn note(item: &GroupItem) -> Option<String> {
     Some(match item {
         GroupItem::Assigned(partitions) => format!("assigned {}", list(partitions)),
         GroupItem::Revoked(partitions) => format!("revoked {}", list(partitions)),
-        GroupItem::Lost(partitions) => format!("lost {} after a timeout; joining the group again", list(partitions)),
+        GroupItem::Lost(partitions) => format!("lost {}; joining the group again", list(partitions)),
         GroupItem::Suspended => "no heartbeat has succeeded within the session timeout; pausing".into(),
         GroupItem::Resumed => "the group's coordinator is reachable again".into(),
         GroupItem::Skipped { partition, resumed_at } => {

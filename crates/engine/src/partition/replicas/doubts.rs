@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_storage::disk::DiskResult;
-use lockgate_wire::{GroupId, MonoTime, PartitionId, Term};
+use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term};
 
 use super::health::{Health, of_topic};
 use crate::api::output::{About, EventKind, Lane, Level};
@@ -84,7 +84,8 @@ impl DoubtWatch {
         self.doubts.covers_unknown &= !is_assigned;
         self.doubts.groups.retain(|group, _| {
             let group = GroupId(*group);
-            raft.host.set_doubt_wait(group, env.node.limits.cluster.doubt_wait_ms);
+            let is_futile = is_assigned && awaits_only_replaced(env, raft, replicas, group);
+            raft.host.set_doubt_wait(group, if is_futile { 0 } else { env.node.limits.cluster.doubt_wait_ms });
             match raft.host.status(group) {
                 Some(_) => {
                     raft.host.doubt_status(group).is_some()
@@ -128,6 +129,19 @@ impl DoubtWatch {
         let catalog = self.has_doubtful_catalog.then(|| SOLE_CATALOG.to_owned());
         catalog.into_iter().chain(described.take(NAMED_MAX).map(|(_, message)| message)).collect()
     }
+}
+
+/// Whether every voter that blocks an election is known to have lost its data, so that waiting saves nothing.
+fn awaits_only_replaced(env: &Env, raft: &Raft, replicas: Health<'_>, group: GroupId) -> bool {
+    let Some(status) = raft.host.doubt_status(group).filter(|status| status.is_blocking) else { return false };
+    // The catalog gives such a node's replica a new id.
+    let current = |node: NodeId| match replicas.of_group(group) {
+        Some(partition) => env.view.assignment(partition.id)?.replica_on(node),
+        None => (group == METADATA_GROUP && env.view.is_voter(node)).then(|| env.view.catalog_replica(node)),
+    };
+    let is_replaced =
+        |voter: &ReplicaId| raft.host.node_of(group, *voter).and_then(current).is_some_and(|id| id > *voter);
+    !status.has_given_up && !status.absent.is_empty() && status.absent.iter().all(is_replaced)
 }
 
 /// `None` unless the replica is in doubt, and has not heard from every voter.

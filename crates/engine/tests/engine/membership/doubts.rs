@@ -235,6 +235,18 @@ fn a_damaged_write_stays_until_its_doubt_is_stored() {
 }
 
 #[test]
+fn nobody_waits_for_a_node_whose_disk_is_replaced() {
+    let (mut cluster, topic) = with_damaged_record(0);
+    cluster.wipe(0);
+    cluster.advance(8_000);
+    let _: proto::ReplaceNodeOk = cluster.call(1, &proto::ReplaceNode { node_id: 1 });
+    cluster.advance(5_000);
+    assert!(has_leader(&mut cluster, 1));
+    assert_eq!(cluster.values(1, topic), ["kept"]);
+    assert_eq!(cluster.partition(1).last_possible_loss.map(|loss| loss.from_offset), Some(1));
+}
+
+#[test]
 fn the_wait_is_a_setting() {
     let mut cluster = founders();
     let topic = cluster.create(0, TOPIC, 3);
