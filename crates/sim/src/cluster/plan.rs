@@ -18,6 +18,8 @@ use crate::time::{MS, SECOND, Time};
 use crate::world::link::LinkSpeed;
 use crate::world::{allocates_on_demand, draw_scheduling, draw_small_limits};
 
+/// A wait that ends within a node's downtime, and within the time to heal.
+const SHORT_DOUBT_WAIT_MS: u64 = 3_000;
 /// The maximum number of shards of most nodes.
 pub(super) const SHARDS_MAX: u64 = 2;
 /// The `max_batch_bytes` of every topic.
@@ -195,6 +197,11 @@ impl Plan {
             if elastic.scenario != Scenario::Damage {
                 (plan.faults.rots, plan.faults.loses_disk) = (None, None);
             }
+        }
+        // Without damage, a doubt comes only from a torn write, so a replica that gives up waiting must lose nothing.
+        let loses_node = plan.elastic.as_ref().is_some_and(|elastic| !elastic.scenario.keeps_every_disk());
+        if plan.faults.rots.is_none() && (loses_node || plan.faults.loses_disk.is_some() || seed.is_multiple_of(2)) {
+            plan.nodes.iter_mut().for_each(|node| node.limits.cluster.doubt_wait_ms = SHORT_DOUBT_WAIT_MS);
         }
         let founders = plan.elastic.as_ref().map_or(plan.nodes.len(), |elastic| elastic.founders);
         let loses_disk = plan.faults.loses_disk.map(|(node, _)| node);

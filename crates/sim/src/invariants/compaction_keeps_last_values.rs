@@ -1,7 +1,7 @@
 //! In a compacted stream, every key's last value survives at its offset, and a deleted key never returns.
 //!
 //! A slow scan may read a value and then miss its tombstone. But once one scan has found the tombstone gone, no later
-//! scan may find the value.
+//! scan may find the value without it. A replica that joins later can get both from its leader's Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,8 @@ impl CompactionKeepsLastValues {
     fn scanned(&mut self, records: &[(u64, TableWrite)]) -> Verdict {
         for &(offset, (key, has_value)) in records {
             self.note(offset, (key, has_value))?;
-            if has_value && self.removed.get(&key).is_some_and(|tombstone| offset < *tombstone) {
+            let revives = |tombstone: &u64| offset < *tombstone && !records.contains(&(*tombstone, (key, false)));
+            if has_value && self.removed.get(&key).is_some_and(revives) {
                 return Err(format!("the deleted key {key} has returned at offset {offset}"));
             }
         }

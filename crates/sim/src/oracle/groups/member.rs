@@ -7,11 +7,11 @@ use lockgate_wire::group::coordinator_of;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
-use super::{body, is_unknown};
+use super::{body, exclusive_until, is_unknown, may_have_rewound};
 use crate::history::{GroupEvent, Instance, Observation};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
-use crate::time::{MS, SECOND, Time, at_least};
+use crate::time::{MS, SECOND, Time};
 
 const GROUP: &str = "default/default/readers";
 /// The session and release timeouts. They are equal, so that the last heartbeat that assigned a partition bounds its
@@ -58,7 +58,7 @@ fn record_event(io: &mut Io<'_>, event: GroupEvent) {
 
 /// An offset identifies its commit only until a loss of records has rewound it. `tailer` covers that case.
 fn record_offset(io: &mut Io<'_>, partition: u32, offset: Option<u64>, sent_at: Time) {
-    if io.board.topics[0].facts.interval.is_none() || io.incarnation().power_losses == 0 {
+    if !may_have_rewound(io) {
         record_event(io, GroupEvent::OffsetSeen { partition, offset, sent_at });
     }
 }
@@ -105,7 +105,7 @@ impl Member {
         }
         self.assigned = partitions.map(|assigned| assigned.partition).collect();
         self.owned.extend(&self.assigned);
-        let (partitions, until) = (self.assigned.iter().copied().collect(), sent_at + at_least(TIMEOUT));
+        let (partitions, until) = (self.assigned.iter().copied().collect(), exclusive_until(io, sent_at, TIMEOUT));
         record_event(io, GroupEvent::Assigned { instance: self.instance, partitions, sent_at, until });
         if response.epoch != self.epoch.0 {
             self.remember();

@@ -13,11 +13,11 @@ use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::proto::{ClassicOutcome, ConsumerOutcome};
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
-use super::body;
+use super::{body, exclusive_until};
 use crate::history::{GroupEvent, Instance, Observation};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
-use crate::time::{MS, SECOND, Time, at_least};
+use crate::time::{MS, SECOND, Time};
 
 const GROUP: &str = "default/default/mixed";
 /// The session and rebalance timeouts. They are equal, so that the last response without a revocation bounds ownership.
@@ -268,7 +268,8 @@ impl MixedMember {
         if self.process.owned.is_empty() || self.process.owned != self.process.assigned {
             return;
         }
-        let (instance, epoch, until) = (self.process.instance, self.process.epoch, sent_at + at_least(TIMEOUT));
+        let (instance, epoch, until) =
+            (self.process.instance, self.process.epoch, exclusive_until(io, sent_at, TIMEOUT));
         let partitions: Vec<u32> = self.process.owned.iter().copied().collect();
         if io.rng.per_mille(200) {
             self.claim = Some(Claim { instance, epoch, partition: *io.rng.pick(&partitions), seen_at: io.now });

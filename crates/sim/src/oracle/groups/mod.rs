@@ -18,7 +18,7 @@ use super::topic_creator::is_transient;
 use super::{Actor, Role};
 use crate::history::{ClientNo, MessageNo, Observation, WorkEvent, WorkGroup};
 use crate::rng::Rng;
-use crate::time::{SECOND, Time};
+use crate::time::{SECOND, Time, at_least};
 
 /// The name under which a run's summary counts this workload.
 pub const GROUPS_WORKLOAD: &str = "group workloads";
@@ -107,6 +107,16 @@ pub fn group_oracles(rng: &mut Rng, first: ClientNo, now: Time) -> Vec<Box<dyn A
 
 fn record_event(io: &mut Io<'_>, event: WorkEvent) {
     io.record(Observation::Work(event));
+}
+
+/// Whether a power loss may have rewound the groups. That changes their offsets, and evicts their members at once.
+fn may_have_rewound(io: &Io<'_>) -> bool {
+    io.board.topics[0].facts.interval.is_some() && io.incarnation().power_losses > 0
+}
+
+/// Until when an assignment excludes other readers, if its member stays silent for `timeout`.
+fn exclusive_until(io: &Io<'_>, sent_at: Time, timeout: Time) -> Time {
+    if may_have_rewound(io) { sent_at } else { sent_at + at_least(timeout) }
 }
 
 /// The body of a successful response. Reports any error that faults do not explain.

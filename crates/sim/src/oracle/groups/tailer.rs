@@ -11,8 +11,8 @@ use crate::oracle::{Board, Role};
 use crate::time::{MS, SECOND, Time};
 
 const GROUP: &str = "default/default/tailer";
-/// On a new connection it only looks this many times, so that the commit from before a crash is still there.
-const LOOKS: u32 = 10;
+/// After a power loss it only looks this many times, so that the commit from before is still there.
+const LOOKS: u32 = 40;
 
 #[derive(Clone, Copy)]
 enum Request {
@@ -24,11 +24,14 @@ enum Request {
 #[derive(Default)]
 pub(super) struct Tailer {
     in_flight: Option<Request>,
-    looks: u32,
+    looks_left: u32,
+    power_losses: u32,
 }
 
 fn partition(io: &Io<'_>) -> PartitionId {
-    PartitionId { topic: io.board.topics[0].id, partition: 0 }
+    let topics = &io.board.topics;
+    let topic = topics.iter().find(|topic| topic.facts.interval.is_some()).unwrap_or(&topics[0]);
+    PartitionId { topic: topic.id, partition: 0 }
 }
 
 fn coordinator(io: &Io<'_>) -> (u64, u32) {
@@ -56,12 +59,15 @@ impl Role for Tailer {
         if io.phase != Phase::Chaos {
             return io.act_in(SECOND);
         }
-        io.act_within(20 * MS..=200 * MS);
+        io.act_within(5 * MS..=100 * MS);
         if self.in_flight.is_some() {
             return;
         }
-        if self.looks < LOOKS {
-            self.looks += 1;
+        if std::mem::replace(&mut self.power_losses, io.incarnation().power_losses) != self.power_losses {
+            self.looks_left = *io.rng.pick(&[1, LOOKS]);
+        }
+        if self.looks_left > 0 {
+            self.looks_left -= 1;
             let (topic_id, partition) = coordinator(io);
             io.request(&proto::DescribeGroup { topic_id, partition, group: GROUP.into(), offsets_from: None });
             self.in_flight = Some(Request::Describe { sent_at: io.now });
@@ -92,7 +98,7 @@ impl Role for Tailer {
     }
 
     fn on_disconnect(&mut self, _io: &mut Io<'_>) {
-        *self = Self::default();
+        self.in_flight = None;
     }
 
     fn pending_work(&self) -> Option<String> {
