@@ -69,3 +69,18 @@ fn the_deletion_of_a_queue_without_a_majority_is_counted() {
     let shards = q.brokers.cluster.nodes.iter().flatten().flat_map(|node| &node.shards);
     assert_eq!(shards.map(|shard| shard.probe().dropped_messages()[DropReason::QueueDeleted as usize]).sum::<u64>(), 1);
 }
+
+#[test]
+fn the_next_leader_counts_a_purge_that_its_predecessor_has_only_committed() {
+    let mut q = Queue::standalone(&[]);
+    q.publish(&["a", "b"]);
+    q.advance(1_000);
+    let client = q.brokers.connect_to(0);
+    let node = q.brokers.cluster.node(0);
+    node.hold_journal = true;
+    node.send_and_run(client.connection, &proto::Purge { topic_id: q.topic, ..Default::default() }, Bytes::new());
+    node.finish_journal_write(|_| 0);
+    q.brokers.crash_all(0);
+    q.advance(1_000);
+    assert_eq!(drops(&mut q), [(DropReason::Retention, 2)]);
+}

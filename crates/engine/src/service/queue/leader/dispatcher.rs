@@ -137,7 +137,9 @@ impl Dispatcher {
                 this.backlog.delay(offset, failure.retry_at);
             }
         }
-        let start = cx.log.start().0.max(group.start(cx.id.partition).min(cx.stable_end()));
+        // A queue's default group has had every message, so it counts those that are gone as dropped.
+        let first = if group.id == 0 && cx.topic.kind == TopicKind::Queue { 0 } else { cx.log.start().0 };
+        let start = first.max(group.start(cx.id.partition).min(cx.stable_end()));
         // Its ledger keeps a later leader, whose view may lack the group, from deleting the group's messages.
         let retains = group.id > 0 && cx.topic.kind == TopicKind::Queue;
         if !cx.state.work.contains(group.id) && (start > 0 || retains || group.share.is_some()) {
