@@ -309,9 +309,12 @@ impl<'a> Inventory<'a> {
     }
 
     fn add_output(&mut self, command: &str, output: &Value) {
-        let location = format!("json {command}: ");
-        self.add_fields(&location, output);
-        self.types.add_samples(&location, &[output]);
+        let (location, mut output) = (format!("json {command}: "), output.clone());
+        // Whether a shard has a busiest partition depends on the machine's load.
+        let shards = output.get_mut("shards").and_then(Value::as_array_mut).into_iter().flatten();
+        shards.filter_map(|shard| shard.get_mut("busiest")).for_each(|busiest| *busiest = Value::Null);
+        self.add_fields(&location, &output);
+        self.types.add_samples(&location, &[&output]);
     }
 
     fn add_fields(&mut self, path: &str, value: &Value) {
