@@ -152,8 +152,12 @@ fn describe(env: &Env, raft: &Raft, replicas: Health<'_>, group: GroupId) -> Opt
         CATALOG => ("the catalog".to_owned(), "changes"),
         _ => (format!("partition {id}{}", of_topic(&env.view, id)), "records"),
     };
-    let nodes = status.absent.iter().filter_map(|replica| raft.host.node_of(group, *replica));
-    let nodes = Vec::from_iter(nodes.map(|node| format!("node {node}"))).join(" or ");
+    // A group learns a peer's node from the catalog, or from its first message.
+    let nodes = status.absent.iter().map(|replica| match raft.host.node_of(group, *replica) {
+        Some(node) => format!("node {node}"),
+        None => format!("the node of replica {replica}"),
+    });
+    let nodes = Vec::from_iter(nodes).join(" or ");
     let message = if status.has_given_up {
         format!(
             "{subject} may have lost acknowledged {data}: this node has discarded a journal write, and has voted without \
