@@ -181,7 +181,8 @@ impl Cluster {
     /// Records votes for the invariants. A granted vote or a leadership transfer may trigger a targeted fault.
     fn record_votes(&mut self, shard_ref: ShardRef, (link, side): (LinkNo, usize), frame: &OutFrame) {
         let envelopes = replication::decode(frame.payload.concat::<u8>().into()).unwrap_or_default();
-        envelopes.iter().filter_map(vote_in).for_each(|vote| self.record(vote));
+        let may_forget = self.plan.faults.rots == Some(shard_ref.node);
+        envelopes.iter().flat_map(|envelope| votes_in(envelope, may_forget)).for_each(|vote| self.record(vote));
         self.check_fences(&envelopes);
         if self.plan.faults.voter_crash_per_mille == 0 {
             return;
@@ -211,15 +212,18 @@ impl Cluster {
     }
 }
 
-/// The vote that a message implies. A candidate votes for itself, and pre-votes do not count.
-fn vote_in(envelope: &Envelope) -> Option<Observation> {
-    let Envelope { group, from: voter, to, term, ref message } = *envelope;
-    let candidate = match message {
-        Message::Vote { is_pre: false, is_granted: true, .. } => to,
-        Message::VoteRequest { election: Election::Real | Election::HandOver, .. } => voter,
-        _ => return None,
-    };
-    Some(Observation::Votes { group, voter, term, candidate })
+/// The votes that a message implies. A candidate votes for itself, and pre-votes do not count. If damage `may_forget` a
+/// candidacy, only another replica can recall it, so it counts once it has got a vote.
+fn votes_in(envelope: &Envelope, may_forget: bool) -> Vec<Observation> {
+    let Envelope { group, from, to, term, ref message } = *envelope;
+    let vote = |voter, candidate| Observation::Votes { group, voter, term, candidate };
+    match message {
+        Message::Vote { is_pre: false, is_granted: true, .. } => vec![vote(from, to), vote(to, to)],
+        Message::VoteRequest { election: Election::Real | Election::HandOver, .. } if !may_forget => {
+            vec![vote(from, from)]
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn has_snapshot(frame: &OutFrame) -> bool {
