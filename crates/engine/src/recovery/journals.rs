@@ -200,7 +200,7 @@ impl Journals<'_> {
         }
         if kind == JournalKind::Synced {
             self.doubts = Doubts::load(disk, node, shard, || self.groups.terms())?;
-            if !self.doubts.is_empty() {
+            if !self.doubts.is_empty() && node.peers.is_some() {
                 let count = self.doubts.groups.len();
                 report.findings.push(format!("shard {shard}: replicas still in doubt about an earlier write: {count}"));
             }
