@@ -246,10 +246,10 @@ impl Group {
     }
 
     /// Sends the commit index only with the next append or heartbeat. Membership commits are still broadcast
-    /// immediately. Both are subject to [`Peers::commit_limit`].
+    /// immediately. Both are subject to [`RaftNode::commit_limit`].
     pub(crate) fn skip_commit_broadcast(&mut self) {
         self.node.skip_bcast_commit(true);
-        self.peers.iter_mut().for_each(|peers| peers.leading.limits_commit = true);
+        self.node.limits_commit_in = self.node.term();
     }
 
     /// Stops participating, because this replica's log cannot be trusted.

@@ -18,6 +18,8 @@ pub(crate) struct RaftNode {
     pub(crate) replica: ReplicaId,
     /// The last entry delivered as committed.
     pub(super) delivered: LogIndex,
+    /// The term in which [`Self::commit_limit`] applies. A sole leader may get its first peers within that term.
+    pub(super) limits_commit_in: Term,
     raw: RawNode<Log>,
 }
 
@@ -57,7 +59,7 @@ impl RaftNode {
         };
         let raw = RawNode::new(&config, log, logger)
             .expect("the settings are consistent, the log was validated, and the replica id is not 0");
-        Self { group, replica, delivered: applied, raw }
+        Self { group, replica, delivered: applied, limits_commit_in: Term(0), raw }
     }
 
     pub(super) fn term(&self) -> Term {
@@ -66,6 +68,12 @@ impl RaftNode {
 
     pub(super) fn is_leader(&self) -> bool {
         self.raft.state == StateRole::Leader
+    }
+
+    /// The highest commit index that the leader announces. Two followers can commit an entry that it has not yet written,
+    /// and so cannot apply. Their readers would then get offsets beyond the end of its log.
+    pub(super) fn commit_limit(&self) -> Option<LogIndex> {
+        (self.limits_commit_in == self.term() && self.is_leader()).then_some(LogIndex(self.raft.raft_log.persisted))
     }
 
     pub(super) fn last_index(&self) -> LogIndex {

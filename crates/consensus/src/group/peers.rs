@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
 
-use super::RaftNode;
 use super::doubt::Doubt;
 use super::events::PendingEvents;
 use super::followers::CommitSamples;
@@ -67,8 +66,6 @@ pub(super) struct LeaderState {
     pub(super) snapshots: Snapshots,
     pub(super) probes: Probes,
     pub(super) committed: CommitSamples,
-    /// Followers learn of a commit only once this replica can apply it too.
-    pub(super) limits_commit: bool,
     pub(super) implicit: ImplicitHeartbeat,
     /// The outstanding request to quiesce.
     pub(super) quiesce_request: Option<QuiesceRequest>,
@@ -231,12 +228,6 @@ impl Peers {
     /// group. A learner does not, and may not even exist until the leader contacts it.
     pub(super) fn is_unreachable(&self, configuration: &Configuration, replica: ReplicaId) -> bool {
         configuration.voters.contains(&replica) && self.is_silent(replica, UNREACHABLE_MS)
-    }
-
-    /// The highest commit index that the leader announces. Two followers can commit an entry that it has not yet written,
-    /// and so cannot apply. Their readers would then get offsets beyond the end of its log.
-    pub(super) fn commit_limit(&self, node: &RaftNode) -> Option<LogIndex> {
-        (self.leading.limits_commit && node.is_leader()).then_some(LogIndex(node.raft.raft_log.persisted))
     }
 
     /// The send time of the latest heartbeat that a majority acknowledged, in both halves of a joint configuration; 0

@@ -104,7 +104,7 @@ impl Group {
             peers.leading.probes.note(&self.node, &messages, peers.now);
         }
         let would_lead = self.candidacy.would_lead();
-        let commit_limit = peers.commit_limit(&self.node);
+        let commit_limit = self.node.commit_limit();
         let has_room = journals.has_space(self.durability.journal());
         let piggyback = Piggyback { sent: peers.now, everywhere: peers.everywhere, has_room, would_lead, commit_limit };
         let envelopes =

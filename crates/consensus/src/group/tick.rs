@@ -157,7 +157,7 @@ impl Group {
         peers.leading.probes.note(&self.node, &messages, peers.now);
         for message in &messages {
             let (to, commit) = (ReplicaId(message.to), LogIndex(message.commit));
-            let commit = peers.commit_limit(&self.node).map_or(commit, |limit| commit.min(limit));
+            let commit = self.node.commit_limit().map_or(commit, |limit| commit.min(limit));
             let heartbeat = Message::Heartbeat { commit, everywhere: peers.everywhere, sent: peers.now };
             let node = peers.node_of(to).expect("each heartbeat has a route");
             outgoing.entry(node).or_default().push(self.node.envelope_to(to, heartbeat));
