@@ -2,7 +2,7 @@
 //! scheduler's budget.
 //!
 //! While the volume is the limit, two things change. Batches are written once, because their logs
-//! [refer](lockgate_storage::shared) to the journal's files. And writes overlap, up to the budget's bytes: further bulk
+//! [refer](lockgate_storage::shared) to the journal's files. And large writes overlap, up to the budget's bytes: further bulk
 //! publishes wait in their partitions, so that other records do not wait for the whole backlog.
 
 use std::collections::VecDeque;
@@ -18,8 +18,9 @@ use crate::config::limits::{DEVICE_REPORT_MS, JOURNAL_WRITES_MAX};
 
 /// This part of `journal.external_min_bytes` in flight keeps the volume busy.
 const BUSY_PART: u64 = 2;
-/// A backlog fills the budget with this many writes, unless they would be below this many times that setting.
+/// A backlog fills the budget with this many writes.
 const BACKLOG_WRITES: u64 = 2;
+/// A write of less than this many times that setting is not worth a sync of its own.
 const WRITE_MIN_FACTOR: u64 = 2;
 /// Writes are padded to blocks, so smaller ones would mostly fill the budget with padding.
 const WRITE_BYTES_MIN: u64 = 32 << 10;
@@ -42,6 +43,7 @@ pub struct Device {
 #[derive(Debug)]
 struct Pacing {
     bulk_bytes: u64,
+    write_min_bytes: u64,
     /// Bulk publishes are proposed until this is used up.
     credit_bytes: u64,
 }
@@ -83,19 +85,24 @@ impl Device {
         self.pacing.as_ref().is_none_or(|pacing| pacing.credit_bytes > 0)
     }
 
-    /// Whether a write of this size may join those in flight. Small records keep their group commit.
+    /// Whether a write of this size may join those in flight. Smaller ones keep their group commit: where syncs or the
+    /// CPU are the limit, more of them would only cost more.
     pub(super) fn may_overlap(&self, bytes: u64) -> bool {
+        self.pacing.as_ref().is_some_and(|pacing| bytes >= pacing.write_min_bytes) && self.has_space()
+    }
+
+    /// Whether the budget allows another write.
+    pub(super) fn has_space(&self) -> bool {
         let bulk_writes = self.in_flight.iter().filter(|bytes| self.is_bulk(**bytes)).count();
-        self.is_bulk(bytes)
-            && bulk_writes < self.budget.writes
+        bulk_writes < self.budget.writes
             && self.in_flight.len() < JOURNAL_WRITES_MAX
             && self.in_flight_bytes() < self.budget.bytes
     }
 
     /// The size of the writes into which a backlog is divided, such as that of followers, who need no credit.
-    pub fn write_bytes(&self, env: &Env) -> usize {
-        let min_bytes = env.node.journal.external_min_bytes.saturating_mul(WRITE_MIN_FACTOR).max(WRITE_BYTES_MIN);
-        self.pacing.as_ref().map_or(usize::MAX, |_| (self.budget.bytes / BACKLOG_WRITES).max(min_bytes) as usize)
+    pub fn write_bytes(&self) -> usize {
+        let part = self.budget.bytes / BACKLOG_WRITES;
+        self.pacing.as_ref().map_or(usize::MAX, |pacing| part.max(pacing.write_min_bytes) as usize)
     }
 
     fn in_flight_bytes(&self) -> u64 {
@@ -146,7 +153,8 @@ impl Device {
         // Followers' entries may fill the budget, and must not starve this shard's leaders.
         let earned_bytes = self.pacing.as_ref().map_or(0, |pacing| pacing.credit_bytes) + bytes / 2;
         let credit_bytes = unused_bytes.max(earned_bytes.min(self.budget.bytes / 2));
-        self.pacing = (is_limited && settings.is_paced).then_some(Pacing { bulk_bytes, credit_bytes });
+        let write_min_bytes = settings.external_min_bytes.saturating_mul(WRITE_MIN_FACTOR).max(WRITE_BYTES_MIN);
+        self.pacing = (is_limited && settings.is_paced).then_some(Pacing { bulk_bytes, write_min_bytes, credit_bytes });
     }
 
     /// The next report for the scheduler, if one is due. A shard with only small writes sends none.

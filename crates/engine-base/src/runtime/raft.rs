@@ -128,18 +128,14 @@ impl Raft {
 
     /// Whether these publishes of one partition wait for their turn in a paced journal.
     pub fn paces(&self, kind: JournalKind, bytes: usize) -> bool {
-        self.is_bulk(kind, bytes) && (!self.device.has_credit() || self.is_busy(kind, bytes))
+        let has_space = || self.journals.get(kind).can_overlap() && self.device.has_space();
+        self.is_bulk(kind, bytes) && (!self.device.has_credit() || (self.is_writing(kind) && !has_space()))
     }
 
-    /// Whether a write of this size has to wait for the end of another.
-    fn is_busy(&self, kind: JournalKind, bytes: usize) -> bool {
-        self.is_writing(kind) && !self.may_overlap(kind, bytes)
-    }
-
-    /// The same for a group's next record, which the express file may take.
+    /// Whether a group's next record of this size has to wait for the end of a write. The express file may take it.
     pub fn delays(&self, group: GroupId, kind: JournalKind, bytes: usize) -> bool {
         let express = &self.journals.get(kind).express;
-        self.is_busy(kind, bytes) && !(express.is_idle() && express.serves(group))
+        self.is_writing(kind) && !self.may_overlap(kind, bytes) && !(express.is_idle() && express.serves(group))
     }
 
     /// Whether a write of this size may start beside those in flight.

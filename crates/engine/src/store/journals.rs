@@ -190,7 +190,7 @@ impl JournalIo {
             if kind == JournalKind::Synced {
                 let pending_bytes = raft.journals.synced.pending_bytes();
                 raft.device.finished(env, device_us.unwrap_or(now.us_since(since)), pending_bytes);
-                raft.journals.synced.target_bytes = raft.device.write_bytes(env);
+                raft.journals.synced.target_bytes = raft.device.write_bytes();
                 if result.is_ok() && !had_failed {
                     started.placements.announce(env, replicas);
                     self.end.write_is_durable(env, outbox);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use lockgate_engine_testkit::{FaultyDisk, Node, batch, config, publish};
 use lockgate_storage::disk::DiskError;
-use lockgate_wire::proto;
+use lockgate_wire::{ConnectionId, proto};
 
 const PARTITIONS: u32 = 100;
 /// About 4 MB.
@@ -71,21 +71,32 @@ fn a_small_publish_waits_for_one_short_write() {
     assert!(10 * paced >= 9 * unpaced, "{paced} publishes against {unpaced}");
 }
 
+/// Publishes this many bytes to each of two partitions, in two rounds, once the volume counts as the limit.
+fn publish_twice_on_a_busy_volume(bytes: usize) -> (Node, ConnectionId, [u64; 2]) {
+    let mut config = config(1);
+    config.journal.is_paced = true;
+    let mut node = Node::start(FaultyDisk::default(), config);
+    let client = node.connect(0);
+    let topic = node.create_topic(client, "bulk", 2, &[]);
+    let payload = batch(&[&"x".repeat(bytes)]);
+    node.hold_journal = true;
+    for _ in 0..12 {
+        node.send_and_run(client, &publish(topic, 0), payload.clone());
+        node.finish_journal_write(|_| 100);
+    }
+    let ids = [0, 1].map(|partition| node.send_and_run(client, &publish(topic, partition), payload.clone()));
+    (node, client, ids)
+}
+
+#[test]
+fn only_a_large_write_takes_a_sync_beside_another() {
+    assert_eq!([70_000, 270_000].map(|bytes| publish_twice_on_a_busy_volume(bytes).0.held()), [1, 2]);
+}
+
 #[test]
 fn a_write_that_ends_early_is_acknowledged_only_if_the_earlier_one_succeeds() {
     for fails in [false, true] {
-        let mut config = config(1);
-        config.journal.is_paced = true;
-        let mut node = Node::start(FaultyDisk::default(), config);
-        let client = node.connect(0);
-        let topic = node.create_topic(client, "bulk", 2, &[]);
-        let payload = batch(&[&"x".repeat(70_000)]);
-        node.hold_journal = true;
-        for _ in 0..12 {
-            node.send_and_run(client, &publish(topic, 0), payload.clone());
-            node.finish_journal_write(|_| 100);
-        }
-        let ids = [0, 1].map(|partition| node.send_and_run(client, &publish(topic, partition), payload.clone()));
+        let (mut node, client, ids) = publish_twice_on_a_busy_volume(270_000);
         assert_eq!(node.held(), 2);
         node.finish_held_write(1, |_| 1);
         assert!(ids.iter().all(|id| node.answer(client, *id).is_none()));
