@@ -122,6 +122,8 @@ declare namespace Api {
     groups: GroupLag[];
     exchanges?: ExchangeActivity[];
     is_truncated: boolean;
+    /** Absent before 0.7.0. */
+    is_partial?: boolean;
     unavailable_nodes: number[];
   };
   type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number; is_partial: boolean };
@@ -235,7 +237,13 @@ declare namespace Api {
   };
   type WorkGroupDescription = WorkGroup & { counts: WorkCounts };
 
-  type Cache = { keys: number; bytes: number; partitions: { partition: number; keys: number; bytes: number }[] };
+  type Cache = {
+    keys: number;
+    bytes: number;
+    partitions: { partition: number; keys: number; bytes: number }[];
+    /** Absent before 0.7.0. */
+    unavailable_partitions?: number[];
+  };
   type CacheKeyName = { key: string | null; key_base64?: string };
   type CacheKey = CacheKeyName & {
     value_bytes: number;
@@ -273,6 +281,8 @@ declare namespace Api {
     members: number;
     protocol_type: string | null;
   };
+  /** `unavailable_coordinators` is absent before 0.7.0. */
+  type Groups = { items: GroupSummary[]; unavailable_coordinators?: number[] };
   type PartitionName = { topic: string; partition: number };
   type Progress = PartitionName & {
     owner: string | null;

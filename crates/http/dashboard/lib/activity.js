@@ -22,7 +22,7 @@ export function pollActivity(scope) {
     /** @type {Api.Activity} */
     const activity = await get("activity", signal);
     const topics = new Map(activity.topics.map((topic) => [topic.name, topic]));
-    const isPartial = activity.is_truncated || activity.unavailable_nodes.length > 0;
+    const isPartial = activity.is_partial || activity.is_truncated || activity.unavailable_nodes.length > 0;
     return { ...activity, isPartial, of: (/** @type {string} */ name) => topics.get(name) ?? IDLE };
   });
 }

@@ -8,7 +8,7 @@ const TREND_MS = 60_000;
 /** With fewer, a trend would mostly show the commit interval. */
 const MIN_SAMPLES = 3;
 
-/** @param {Api.Group} group */
+/** @param {Pick<Api.Group, "partitions">} group */
 export const topicsOf = (group) => [...new Set(group.partitions.map((one) => one.topic))];
 
 /** Describes a group, with the age and the trend of its lag. @param {string} name @param {AbortSignal} signal */
@@ -17,7 +17,24 @@ export async function describeGroup(name, signal) {
   const group = await get(pathOf("groups", name), signal);
   const { points } = await readHistory({ group: group.name, topic: topicsOf(group) }, "recent", signal);
   const isPartial = group.unavailable_partitions > 0;
-  return { ...group, isPartial, ageMs: group.lag && points.at(-1)?.backlog_age_ms, rate: lagTrend(points) };
+  // The API's total is 0 if no partition's lag is known, as in a Kafka group that has not committed yet.
+  const isUnknown = group.partitions.length > 0 && group.partitions.every((one) => one.lag === null);
+  const lag = isUnknown ? undefined : group.lag;
+  const last = points.at(-1);
+  const isAgePartial = isPartial || Boolean(lag && last?.isPartial);
+  const rate = isUnknown ? undefined : lagTrend(comparable(points));
+  return { ...group, lag, isPartial, ageMs: lag && last?.backlog_age_ms, isAgePartial, rate };
+}
+
+/**
+ * The latest samples that form a trend. A step between a lower bound and a full value is no change in lag, and a
+ * lower bound of zero is unknown.
+ * @param {import("./activity.js").Point[]} points
+ */
+function comparable(points) {
+  const last = points.at(-1);
+  const at = points.findLastIndex(({ isPartial, backlog }) => isPartial !== last?.isPartial || (isPartial && !backlog));
+  return points.slice(at + 1);
 }
 
 /**

@@ -8,6 +8,9 @@ const BACKOFF = 5;
 const MAX_PAUSE_MS = 60_000;
 const LIST_REDRAW_MS = 500;
 const ROW_REQUESTS = 3;
+/** Rows that take longer share these further requests. A browser opens at most six connections to a server. */
+const SLOW_ROW_MS = 500;
+const SLOW_ROW_REQUESTS = 2;
 const BATCH_REQUESTS = 4;
 const ROW_REDRAW_MS = 200;
 const ROWS_CACHED = 200;
@@ -107,39 +110,58 @@ export class Scope {
 
   /**
    * Polls details of the rows on screen, a few at a time. Each draw calls `show` with the names of those rows.
+   * Slow rows, such as those without a leader, wait only for each other.
    * @template T
    * @param {number} intervalMs
    * @param {(name: string, signal: AbortSignal) => Promise<T>} load
    */
   rows(intervalMs, load) {
-    /** @type {Map<string, Loaded<T> & { due: number }>} */
+    /** @type {Map<string, Loaded<T> & { due: number, isSlow?: boolean }>} */
     const cache = new Map();
     /** @type {string[]} */
     let shown = [];
-    let [running, drawnAt] = [0, 0];
+    let drawnAt = 0;
+    const fast = { running: 0, limit: ROW_REQUESTS };
+    const slow = { running: 0, limit: SLOW_ROW_REQUESTS };
+    const dueAt = (/** @type {string} */ name) => cache.get(name)?.due ?? 0;
     const startDue = () => {
-      for (const name of shown) {
-        if (running === ROW_REQUESTS || document.hidden || this.signal.aborted) return;
-        if ((cache.get(name)?.due ?? 0) <= performance.now()) loadRow(name);
+      if (document.hidden || this.signal.aborted) return;
+      const due = shown.filter((name) => dueAt(name) <= performance.now());
+      for (const name of due.sort((a, b) => dueAt(a) - dueAt(b))) {
+        const lane = cache.get(name)?.isSlow ? slow : fast;
+        if (lane.running < lane.limit) loadRow(name, lane);
       }
     };
-    /** @param {string} name */
-    const loadRow = async (name) => {
+    /** @param {string} name @param {typeof fast} lane */
+    const loadRow = async (name, lane) => {
       const [row, start] = [{ ...cache.get(name), due: Infinity }, performance.now()];
       cache.set(name, row);
-      running++;
+      lane.running++;
+      row.isSlow = false;
+      const postponed = new AbortController();
+      const timer = setTimeout(() => {
+        row.isSlow = true;
+        if (lane === slow) return;
+        if (slow.running === slow.limit) return postponed.abort();
+        fast.running--;
+        lane = slow;
+        slow.running++;
+        startDue();
+      }, SLOW_ROW_MS);
       try {
-        Object.assign(row, { data: await load(name, this.signal), error: undefined });
+        const data = await load(name, AbortSignal.any([this.signal, postponed.signal]));
+        Object.assign(row, { data, error: undefined });
       } catch (thrown) {
-        row.error = asError(thrown);
+        if (!postponed.signal.aborted) row.error = asError(thrown);
       }
-      running--;
-      const pause = pauseAfter(intervalMs, start);
+      clearTimeout(timer);
+      lane.running--;
+      const pause = postponed.signal.aborted ? 0 : pauseAfter(intervalMs, start);
       row.due = performance.now() + pause - 1;
       this.later(pause, startDue);
       startDue();
       // Rows that arrive in quick succession share one redraw.
-      if (running === 0) redraw();
+      if (fast.running + slow.running === 0) redraw();
       else setTimeout(() => drawnAt < performance.now() - ROW_REDRAW_MS && redraw(), ROW_REDRAW_MS + 1);
     };
     return {

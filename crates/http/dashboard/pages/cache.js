@@ -11,7 +11,7 @@ import { Table } from "../ui/table.js";
 import { backLink, button, empty, facts, loaded, muted, pageHeader, tiles } from "../ui/widgets.js";
 import { elementBrowser, typeName } from "./cache-elements.js";
 import { deleteEntry, editEntry, keyLabel, putEntry, readEntry, setTtl } from "./cache-entry.js";
-import { cachePath, describeCache } from "./caches.js";
+import { cachePath, cacheSize, describeCache, keyCount } from "./caches.js";
 import { redisErrors } from "./redis-errors.js";
 import { fullName } from "./topic.js";
 
@@ -205,8 +205,8 @@ export function cachePage(scope, given) {
     const limit = setting("max_bytes");
     return [
       tiles(
-        ["Keys", count(cache.keys)],
-        ["Size", bytes(cache.bytes), `in ${plural(cache.partitions.length, "partition")}`],
+        ["Keys", keyCount(cache)],
+        ["Size", cacheSize(cache), `in ${plural(cache.partitions.length, "partition")}`],
         ["Limit per partition", limit === "none" ? "4GiB" : limit, limit && `${policy}; sooner if memory is low`],
         ["Default TTL", setting("ttl_ms")],
       ),

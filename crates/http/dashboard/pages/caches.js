@@ -2,7 +2,7 @@
 
 import { get, pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, shortName } from "../lib/format.js";
+import { atLeast, bytes, count, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { Table } from "../ui/table.js";
 import { button, lazyCell, loaded, nameLink, pageHeader } from "../ui/widgets.js";
@@ -16,6 +16,12 @@ export const cachePath = (name) => `${pathOf("topics", name)}/cache`;
 
 /** @param {string} name @param {AbortSignal} signal @returns {Promise<Api.Cache>} */
 export const describeCache = (name, signal) => get(cachePath(name), signal);
+
+/** @param {Api.Cache} cache */
+export const keyCount = (cache) => atLeast(cache.keys, Boolean(cache.unavailable_partitions?.length));
+
+/** @param {Api.Cache} cache */
+export const cacheSize = (cache) => atLeast(cache.bytes, Boolean(cache.unavailable_partitions?.length), bytes);
 
 /** @param {Scope} scope */
 export function cachesPage(scope) {
@@ -34,8 +40,8 @@ export function cachesPage(scope) {
       { title: "Name", cell: (cache) => nameLink("caches", cache.name), sort: (cache) => shortName(cache.name) },
       { title: "Partitions", class: "num wide", cell: (cache) => count(cache.partitions) },
       { title: "Replicas", class: "num wide", cell: (cache) => cache.replication_factor },
-      { title: "Keys", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.keys)) },
-      { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
+      { title: "Keys", class: "num", cell: ({ name }) => lazyCell(details.get(name), keyCount) },
+      { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), cacheSize) },
     ],
   });
   return () => [

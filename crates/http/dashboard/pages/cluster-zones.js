@@ -1,11 +1,11 @@
 // The traffic between zones by purpose, and the share of reads that followers serve.
 
 import { h } from "../lib/dom.js";
-import { byteRate, bytes, sentence, sum } from "../lib/format.js";
+import { atLeast, byteRate, bytes, sentence, sum } from "../lib/format.js";
 import { Table } from "../ui/table.js";
 import { card } from "../ui/widgets.js";
 
-/** @typedef {{ purpose: string, total: number, rate: number | undefined }} Row */
+/** @typedef {{ purpose: string, total: number, rate: number | undefined, isPartial: boolean }} Row */
 
 /** @param {Api.NodeTraffic[]} nodes */
 function followerShare(nodes) {
@@ -22,8 +22,13 @@ export function zoneCard() {
     key: (row) => row.purpose,
     columns: [
       { title: "Purpose", cell: (row) => sentence(row.purpose) },
-      { title: "Now", class: "num", cell: (row) => byteRate(row.rate) },
-      { title: "Since the brokers started", class: "num", cell: (row) => bytes(row.total), sort: (row) => row.total },
+      { title: "Now", class: "num", cell: (row) => atLeast(row.rate, row.isPartial, byteRate) },
+      {
+        title: "Since the brokers started",
+        class: "num",
+        cell: (row) => atLeast(row.total, row.isPartial, bytes),
+        sort: (row) => row.total,
+      },
     ],
   });
   /** @param {import("../lib/traffic.js").Traffic | undefined} traffic */
@@ -33,6 +38,7 @@ export function zoneCard() {
       purpose,
       total: sum(nodes, (node) => node.cross_zone_bytes[purpose] ?? 0),
       rate: traffic?.now?.crossZone.get(purpose),
+      isPartial: Boolean(traffic?.unavailable_nodes.length || traffic?.now?.isPartial),
     }));
     if (rows.every((row) => row.total === 0)) return undefined;
     return card("Traffic between zones", h("div.stack", h("p", followerShare(nodes)), table.draw(rows)));

@@ -1,6 +1,6 @@
 // Consumer groups: their lag, members and offsets.
 
-import { pathOf, send } from "../lib/api.js";
+import { get, pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, atLeast, compact, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
@@ -42,11 +42,13 @@ const MIN_TREND = 0.05;
 /** Periodic commits alone cause this much lag. */
 const COMMIT_DELAY_MS = 6000;
 
-/** @param {{ rate?: number, ageMs?: number, isPartial: boolean }} group */
-function trend({ rate, ageMs = Infinity, isPartial }) {
+/** @param {{ lag?: number, rate?: number, ageMs?: number, isPartial: boolean, isAgePartial: boolean }} group */
+function trend({ lag, rate, ageMs = Infinity, isPartial, isAgePartial }) {
   if (isPartial) return badge("unavailable", "bad");
+  if (lag === undefined) return muted("unknown");
+  if (lag === 0) return badge("keeping up", "good");
   if (rate === undefined) return muted("measuring…");
-  if (ageMs < COMMIT_DELAY_MS) return badge("keeping up", "good");
+  if (ageMs < COMMIT_DELAY_MS && !isAgePartial) return badge("keeping up", "good");
   if (Math.abs(rate) < MIN_TREND) return badge("steady");
   return rate > 0 ? badge(`rising ${compact(rate)}/s`, "warn") : badge(`falling ${compact(-rate)}/s`, "good");
 }
@@ -58,14 +60,19 @@ const stateBadge = ({ state }) => badge(state, STATES[state]);
 const some = (names) =>
   chips(names.length > MAX_NAMED ? [...names.slice(0, MAX_NAMED), `+${count(names.length - MAX_NAMED)}`] : names);
 
+/** Says that a listing of groups is incomplete. @param {number[]} [unavailable] */
+export const coordinatorNotice = (unavailable = []) =>
+  unavailable.length > 0 &&
+  notice("warn", `Groups may be missing: ${plural(unavailable.length, "group coordinator")} did not respond.`);
+
 /** @param {Scope} scope */
 export function groupsPage(scope) {
-  /** @type {Resource<Api.GroupSummary[]>} */
-  const groups = scope.list(5000, "groups");
+  /** @type {Resource<Api.Groups>} */
+  const groups = scope.poll(5000, (signal) => get("groups", signal));
   const details = scope.rows(5000, async (name, signal) => {
     const group = await describeGroup(name, signal);
-    const { lag, isPartial, ageMs, rate } = group;
-    return { lag, isPartial, ageMs, rate, topics: topicsOf(group).map(shortName) };
+    const { lag, isPartial, ageMs, isAgePartial, rate } = group;
+    return { lag, isPartial, ageMs, isAgePartial, rate, topics: topicsOf(group).map(shortName) };
   });
   /** @type {Table<Api.GroupSummary>} */
   const table = new Table({
@@ -92,21 +99,22 @@ export function groupsPage(scope) {
       {
         title: "Behind by",
         class: "num wide",
-        cell: ({ name }) => lazyCell(details.get(name), ({ ageMs, isPartial }) => atLeast(ageMs, isPartial, duration)),
+        cell: ({ name }) => lazyCell(details.get(name), (own) => atLeast(own.ageMs, own.isAgePartial, duration)),
       },
       { title: "Trend", class: "num", cell: ({ name }) => lazyCell(details.get(name), trend) },
     ],
   });
   return () => [
     pageHeader("Consumer groups", "Lag is the number of records after a group's committed offsets."),
+    coordinatorNotice(groups.data?.unavailable_coordinators),
     h(
       "div.card",
-      loaded(groups, (all) => table.draw(all)),
+      loaded(groups, ({ items }) => table.draw(items)),
     ),
   ];
 }
 
-/** @param {Api.Group} group @param {() => Promise<void>} refresh */
+/** @param {Omit<Api.Group, "lag">} group @param {() => Promise<void>} refresh */
 function resetOffsets(group, refresh) {
   /** @type {[string, string][]} */
   const topics = topicsOf(group).map((topic) => [topic, shortName(topic)]);
@@ -146,7 +154,7 @@ function resetOffsets(group, refresh) {
   });
 }
 
-/** @param {Api.Group} group */
+/** @param {Omit<Api.Group, "lag">} group */
 function deleteGroup({ name, partitions }) {
   const committed = partitions.filter((one) => one.committed !== null);
   confirm({
@@ -230,7 +238,7 @@ export function groupPage(scope, name) {
         own.isPartial && notice("warn", "The lag leaves out unavailable partitions."),
         tiles(
           ["Lag", atLeast(own.lag, own.isPartial), trend(own)],
-          ["Behind by", atLeast(own.ageMs, own.isPartial, duration), "oldest unread record"],
+          ["Behind by", atLeast(own.ageMs, own.isAgePartial, duration), "oldest unread record"],
           ["Members", count(own.members.length)],
           ["Partitions", count(own.partitions.length)],
           ["Generation", count(own.generation)],

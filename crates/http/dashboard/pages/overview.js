@@ -194,8 +194,8 @@ export function overviewPage(scope) {
         card("Needs attention", loaded({ ...health, data: current(health) }, problems)),
         card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
       ),
-      gapNotice(current(activity)),
-      Boolean(current(cluster)?.leaderless) && notice("warn", "The rankings leave out unavailable partitions."),
+      gapNotice(current(activity)) ||
+        (Boolean(current(cluster)?.leaderless) && notice("warn", "The rankings leave out unavailable partitions.")),
       !activity.error && loaded(activity, rankings),
     ];
   };

@@ -6,6 +6,7 @@ import { count, plural, sum } from "../lib/format.js";
 import { mapConcurrently } from "../lib/scope.js";
 import { Table } from "../ui/table.js";
 import { loaded, muted, nameLink, notice } from "../ui/widgets.js";
+import { coordinatorNotice } from "./groups.js";
 
 /** @typedef {{ name: string, state: string, members: number, lag: number | undefined }} Reader */
 
@@ -21,8 +22,8 @@ function asReader({ name, state, members, partitions }, topic) {
 
 /** @param {string} topic @param {AbortSignal} signal */
 async function findReaders(topic, signal) {
-  /** @type {Api.List<Api.GroupSummary>} */
-  const { items: candidates } = await get(`groups${query({ topic })}`, signal);
+  /** @type {Api.Groups} */
+  const { items: candidates, unavailable_coordinators } = await get(`groups${query({ topic })}`, signal);
   const results = await mapConcurrently(candidates.slice(0, MAX_DESCRIBED), async ({ name }) => {
     try {
       return asReader(await get(pathOf("groups", name), signal), topic);
@@ -32,7 +33,7 @@ async function findReaders(topic, signal) {
     }
   });
   const checked = results.filter((result) => result !== undefined);
-  return { readers: checked.flat(), unchecked: candidates.length - checked.length };
+  return { readers: checked.flat(), unchecked: candidates.length - checked.length, unavailable_coordinators };
 }
 
 /** @param {import("../lib/scope.js").Scope} scope @param {string} topic A full name. */
@@ -56,7 +57,8 @@ export function groupsTab(scope, topic) {
     ],
   });
   return () =>
-    loaded(found, ({ readers, unchecked }) => [
+    loaded(found, ({ readers, unchecked, unavailable_coordinators }) => [
+      coordinatorNotice(unavailable_coordinators),
       unchecked > 0 && notice("warn", `${plural(unchecked, "group")} of this topic could not be listed.`),
       h("div.card", table.draw(readers)),
     ]);

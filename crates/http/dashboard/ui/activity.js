@@ -46,12 +46,19 @@ export const backlogCharts = (title, noun, ageTitle) => [
   chart(ageTitle, [["Oldest", (/** @type {Point} */ point) => point.backlog_age_ms]], duration),
 ];
 
-/** Says what a report lacks. @param {{ unavailable_nodes: number[], is_truncated?: boolean }} [report] */
+/**
+ * Says what a report lacks.
+ * @param {{ unavailable_nodes: number[], is_truncated?: boolean, is_partial?: boolean }} [report]
+ */
 export function gapNotice(report) {
   const silent = report?.unavailable_nodes ?? [];
   if (silent.length > 0)
     return notice("warn", `The figures leave out unavailable ${silent.length === 1 ? "node" : "nodes"} ${silent.join(", ")}.`);
-  return report?.is_truncated && notice("warn", "A node has more topics or groups than it can report.");
+  if (report?.is_truncated) return notice("warn", "A node has more topics or groups than it can report.");
+  return (
+    report?.is_partial &&
+    notice("warn", "The figures leave out partitions that have no leader, or whose leader has not sampled them yet.")
+  );
 }
 
 /** @param {Scope} scope @param {() => Subject} subject @param {Chart[]} charts @param {string} [fixedWindow] */
