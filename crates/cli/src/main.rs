@@ -22,6 +22,7 @@ mod flags;
 mod group;
 mod migrate;
 mod node;
+mod partial;
 mod position;
 mod produce;
 mod queue;

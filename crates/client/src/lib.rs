@@ -37,14 +37,14 @@ pub use crate::shell::{
 };
 pub use crate::shell::{
     Access, Admin, Bounds, Client, ClientConnectionId, ClusterAdmin, ConnectionAdmin, ConnectionList, Cursors,
-    Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants, TopicSpec,
+    Delivery, Fetched, Item, Offsets, Partial, Producer, Reader, Tenants, TopicSpec,
 };
 pub use crate::shell::{
     Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,
 };
 pub use crate::shell::{CacheElement, CacheValue, ElementCursor, ElementPage};
 pub use crate::shell::{ConnectOptions, ConnectionEvent, ConnectionEvents, Connector, Transport, wait_for_broker};
-pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
+pub use crate::shell::{GroupDescription, GroupList, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};
 pub use crate::work::{SettleError, WorkerConfig, WorkerReport};
 

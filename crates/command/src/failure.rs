@@ -52,6 +52,8 @@ pub enum Failure {
         /// Whether the rest may have been applied nevertheless.
         unknown: bool,
     },
+    /// A listing lacks the partitions that did not respond.
+    Unavailable(String),
     /// Whoever read the output is gone: nothing is left to say, and nobody to say it to.
     OutputClosed,
 }
@@ -110,6 +112,7 @@ impl Failure {
             Self::Client(error) => error.kind(),
             Self::Io { .. } | Self::Remote(_) | Self::Disk(_) => "io",
             Self::Damaged(_) => "damaged",
+            Self::Unavailable(_) => "unavailable",
             Self::Incomplete { unknown: true, .. } => "outcome_unknown",
             Self::Incomplete { .. } => "incomplete",
             Self::OutputClosed => "output_closed",
@@ -165,9 +168,11 @@ impl From<Failure> for Fault {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Usage(what) | Self::Remote(what) | Self::Damaged(what) | Self::Incomplete { what, .. } => {
-                f.write_str(what)
-            }
+            Self::Usage(what)
+            | Self::Remote(what)
+            | Self::Damaged(what)
+            | Self::Unavailable(what)
+            | Self::Incomplete { what, .. } => f.write_str(what),
             Self::Config(errors) => {
                 let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
                 write!(f, "invalid configuration\n  {}", lines.join("\n  "))

@@ -174,7 +174,7 @@ pub(crate) async fn run(command: CacheCommand, global: &Global) -> Result<(), Fa
             }
             Ok(())
         }
-        CacheCommand::Stats { topic } => view::stats(global, &open(global, &topic).await?.stats().await?),
+        CacheCommand::Stats { topic } => view::stats(global, &open(global, &topic).await?.available_stats().await?),
         CacheCommand::Watch { selection, max } => watch(selection, max.unwrap_or(u64::MAX), global).await,
     }
 }

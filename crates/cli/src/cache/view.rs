@@ -3,12 +3,13 @@
 use std::io::{self, IsTerminal, Write};
 
 use lockgate_client::proto::{CacheEventKind, CacheKey, ValueType};
-use lockgate_client::{CacheChange, CacheElement, CacheStats, CacheValue};
+use lockgate_client::{CacheChange, CacheElement, CacheStats, CacheValue, Partial};
 use lockgate_command::{Failure, Global, escape, output};
 use lockgate_wire::elements::format_score;
 use serde_json::{Value, json};
 
 use crate::encoding::to_base64;
+use crate::partial::{at_least, require_complete};
 
 /// Adds bytes as text, or under a name with the suffix `_base64`.
 pub(crate) fn with(mut object: Value, name: &str, bytes: &[u8]) -> Value {
@@ -117,14 +118,24 @@ pub(super) fn change(global: &Global, change: &CacheChange) -> Result<(), Failur
     })
 }
 
-pub(super) fn stats(global: &Global, all: &[CacheStats]) -> Result<(), Failure> {
-    let (keys, bytes) = all.iter().fold((0, 0), |(keys, bytes), one| (keys + one.keys, bytes + one.bytes));
-    let row = |name: String, keys: u64, bytes: u64| [name, keys.to_string(), output::bytes(bytes as f64)];
-    let rows = all.iter().map(|one| row(one.partition.to_string(), one.keys, one.bytes));
-    let partitions = all.iter().map(|one| json!({ "partition": one.partition, "keys": one.keys, "bytes": one.bytes }));
+pub(super) fn stats(global: &Global, all: &Partial<CacheStats>) -> Result<(), Failure> {
+    let keys: u64 = all.available.values().map(|one| one.keys).sum();
+    let bytes: u64 = all.available.values().map(|one| one.bytes).sum();
+    let row = |name: String, keys: u64, bytes: u64, lacking: &[u32]| {
+        [name, at_least(keys, keys.to_string(), lacking), at_least(bytes, output::bytes(bytes as f64), lacking)]
+    };
+    let count = (all.available.len() + all.unavailable.len()) as u32;
+    let rows = (0..count).map(|partition| match all.available.get(&partition) {
+        Some(one) => row(partition.to_string(), one.keys, one.bytes, &[]),
+        None => row(partition.to_string(), 0, 0, &[partition]),
+    });
+    let total = row("all".into(), keys, bytes, &all.unavailable);
+    let describe = |one: &CacheStats| json!({ "partition": one.partition, "keys": one.keys, "bytes": one.bytes });
+    let partitions: Vec<Value> = all.available.values().map(describe).collect();
     output::print(
         global,
-        || output::table(["PARTITION", "KEYS", "SIZE"], rows.chain([row("all".into(), keys, bytes)])),
-        || json!({ "keys": keys, "bytes": bytes, "partitions": partitions.collect::<Vec<_>>() }),
-    )
+        || output::table(["PARTITION", "KEYS", "SIZE"], rows.chain([total])),
+        || json!({ "keys": keys, "bytes": bytes, "partitions": partitions, "unavailable_partitions": all.unavailable }),
+    )?;
+    require_complete("partition", &all.unavailable)
 }

@@ -10,6 +10,7 @@ use lockgate_command::{Failure, Global, names_share_group, output, tolerate};
 use lockgate_wire::ErrorKind;
 use serde_json::json;
 
+use crate::partial::require_complete;
 use crate::position::Position;
 
 #[derive(Debug, Subcommand)]
@@ -56,8 +57,12 @@ pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
     let groups = client.groups();
     match command {
         GroupCommand::List => {
-            let list = groups.list().await?;
-            output::print(global, || view::list_text(&list), || view::list_json(&list))
+            let list = groups.list_available().await?;
+            // The text for an empty list would claim that there are no groups.
+            if global.json || !list.items.is_empty() || list.unavailable_coordinators.is_empty() {
+                output::print(global, || view::list_text(&list.items), || view::list_json(&list.items))?;
+            }
+            require_complete("group coordinator", &list.unavailable_coordinators)
         }
         GroupCommand::Describe { group } => {
             let group = groups.describe(group.group(&client, None).await?).await?;

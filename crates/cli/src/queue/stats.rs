@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::group::state;
 use super::{stored_group, work_groups};
+use crate::partial::{at_least, require_complete};
 use crate::time;
 
 /// Reads one count of a partition.
@@ -52,7 +53,9 @@ pub(crate) struct Stats {
 
 struct GroupStats {
     group: WorkGroup,
+    /// The counts of the available partitions.
     partitions: Vec<DescribeWorkOk>,
+    unavailable: Vec<u32>,
 }
 
 pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
@@ -66,7 +69,12 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
     }
     let mut all = Vec::new();
     for group in selected {
-        all.push(GroupStats { partitions: groups.stats(&group.name).await?, group });
+        let stats = groups.available_stats(&group.name).await?;
+        all.push(GroupStats {
+            group,
+            partitions: stats.available.into_values().collect(),
+            unavailable: stats.unavailable,
+        });
     }
     let json =
         || json!({ "topic": args.topic.stored(), "groups": all.iter().map(GroupStats::json).collect::<Value>() });
@@ -80,7 +88,8 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
             output::note(global, format_args!("warning: work group {group} cannot publish its dead letters: {error}"));
         }
     }
-    Ok(())
+    let unavailable: BTreeSet<u32> = all.iter().flat_map(|stats| &stats.unavailable).copied().collect();
+    require_complete("partition", &Vec::from_iter(unavailable))
 }
 
 fn waiting(partitions: &[DescribeWorkOk]) -> BTreeSet<&str> {
@@ -114,8 +123,11 @@ impl GroupStats {
     }
 
     fn row(&self) -> [String; HEADER.len()] {
-        let counts = COUNTS.iter().map(|(_, count)| self.sum(*count).to_string());
-        let oldest = oldest_age_ms(&self.partitions).map_or_else(|| "-".into(), time::duration);
+        let sums = COUNTS.iter().map(|(_, count)| self.sum(*count));
+        let counts = sums.map(|sum| at_least(sum, sum.to_string(), &self.unavailable));
+        let age_ms = oldest_age_ms(&self.partitions);
+        let oldest =
+            at_least(age_ms.unwrap_or(0), age_ms.map_or_else(|| "-".into(), time::duration), &self.unavailable);
         let mut cells = [relabel(&self.group.name), state(&self.group), self.workers().to_string()]
             .into_iter()
             .chain(counts)
@@ -124,7 +136,8 @@ impl GroupStats {
     }
 
     fn json(&self) -> Value {
-        let partitions = self.partitions.iter().enumerate().map(|(partition, stats)| {
+        let numbers = (0u32..).filter(|partition| !self.unavailable.contains(partition));
+        let partitions = numbers.zip(&self.partitions).map(|(partition, stats)| {
             let mut json = json!({
                 "partition": partition,
                 "workers": stats.members,
@@ -141,6 +154,7 @@ impl GroupStats {
             "workers": self.workers(),
             "dead_letter_error": self.dead_letter_error(),
             "partitions": partitions.collect::<Value>(),
+            "unavailable_partitions": self.unavailable,
         });
         COUNTS.iter().for_each(|(name, count)| json[name] = self.sum(*count).into());
         add_waits(&mut json, &self.partitions);

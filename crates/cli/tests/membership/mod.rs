@@ -5,6 +5,7 @@ mod credentials;
 mod growth;
 mod health;
 mod joining;
+mod listings;
 mod placement;
 mod recovery;
 mod roles;

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use super::Client;
 use crate::core::{Resend, Topic};
 use crate::error::ClientError;
+use crate::shell::partial::{Partial, gather};
 
 /// A stored value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -269,13 +270,26 @@ impl Cache {
 
     /// Returns the totals of every partition.
     pub async fn stats(&self) -> Result<Vec<CacheStats>, ClientError> {
-        let (topic_id, mut all) = (self.client.id_of(&self.topic)?, Vec::new());
+        let mut all = Vec::new();
         for partition in 0..self.topic.partitions {
-            let request = proto::ScanCache { topic_id, partition, ..Default::default() };
-            let totals: proto::ScanCacheOk = self.client.call(&request, Resend::Safe).await?;
-            all.push(CacheStats { partition, keys: totals.total_keys, bytes: totals.total_bytes });
+            all.push(self.stats_of(partition).await?);
         }
         Ok(all)
+    }
+
+    /// Like [`stats`](Self::stats), without the partitions that are unavailable.
+    pub async fn available_stats(&self) -> Result<Partial<CacheStats>, ClientError> {
+        gather(self.topic.partitions, |partition| {
+            let cache = self.clone();
+            async move { cache.stats_of(partition).await }
+        })
+        .await
+    }
+
+    async fn stats_of(&self, partition: u32) -> Result<CacheStats, ClientError> {
+        let request = proto::ScanCache { topic_id: self.client.id_of(&self.topic)?, partition, ..Default::default() };
+        let totals: proto::ScanCacheOk = self.client.call(&request, Resend::Safe).await?;
+        Ok(CacheStats { partition, keys: totals.total_keys, bytes: totals.total_bytes })
     }
 
     /// Sends one request, and returns at least one result.

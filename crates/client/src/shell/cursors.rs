@@ -5,6 +5,7 @@ use lockgate_wire::{Offset, proto};
 use super::client::Client;
 use crate::core::{ReaderKey, Resend, Topic};
 use crate::error::ClientError;
+use crate::shell::partial::{Partial, gather};
 
 /// Cursors of one page of a listing.
 const PAGE: u32 = 1_000;
@@ -87,6 +88,18 @@ impl Cursors {
                 return Ok(cursors);
             }
         }
+    }
+
+    /// Lists the cursors of every available partition.
+    ///
+    /// # Errors
+    /// As [`list`](Self::list).
+    pub async fn list_available(&self) -> Result<Partial<Vec<proto::Cursor>>, ClientError> {
+        gather(self.topic.partitions, |partition| {
+            let cursors = self.clone();
+            async move { cursors.list(partition).await }
+        })
+        .await
     }
 
     /// Deletes a cursor from a partition and returns whether it existed.

@@ -21,6 +21,7 @@ mod local;
 mod message;
 mod options;
 mod outages;
+mod partial;
 mod producer;
 #[cfg(feature = "quic")]
 mod quic;
@@ -48,11 +49,12 @@ pub use self::connections::{ClientConnectionId, ConnectionAdmin, ConnectionList}
 pub use self::connector::{Connector, Transport};
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;
-pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
+pub use self::group::{GroupDescription, GroupList, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use self::local::LocalConnection;
 pub use self::message::{Message, Settlement};
 pub use self::options::ConnectOptions;
 pub use self::outages::{ConnectionEvent, ConnectionEvents, wait_for_broker};
+pub use self::partial::Partial;
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
 pub use self::search::SearchPage;

@@ -15,7 +15,7 @@ import { createTopic, listingNote } from "./topics.js";
 export const cachePath = (name) => `${pathOf("topics", name)}/cache`;
 
 /** @param {string} name @param {AbortSignal} signal @returns {Promise<Api.Cache>} */
-export const describeCache = (name, signal) => get(cachePath(name), signal);
+export const describeCache = (name, signal) => get(`${cachePath(name)}?partial=true`, signal);
 
 /** @param {Api.Cache} cache */
 export const keyCount = (cache) => atLeast(cache.keys, Boolean(cache.unavailable_partitions?.length));

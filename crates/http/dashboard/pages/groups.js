@@ -68,7 +68,7 @@ export const coordinatorNotice = (unavailable = []) =>
 /** @param {Scope} scope */
 export function groupsPage(scope) {
   /** @type {Resource<Api.Groups>} */
-  const groups = scope.poll(5000, (signal) => get("groups", signal));
+  const groups = scope.poll(5000, (signal) => get("groups?partial=true", signal));
   const details = scope.rows(5000, async (name, signal) => {
     const group = await describeGroup(name, signal);
     const { lag, isPartial, ageMs, isAgePartial, rate } = group;

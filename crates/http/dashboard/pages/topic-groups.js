@@ -23,7 +23,7 @@ function asReader({ name, state, members, partitions }, topic) {
 /** @param {string} topic @param {AbortSignal} signal */
 async function findReaders(topic, signal) {
   /** @type {Api.Groups} */
-  const { items: candidates, unavailable_coordinators } = await get(`groups${query({ topic })}`, signal);
+  const { items: candidates, unavailable_coordinators } = await get(`groups${query({ topic, partial: "true" })}`, signal);
   const results = await mapConcurrently(candidates.slice(0, MAX_DESCRIBED), async ({ name }) => {
     try {
       return asReader(await get(pathOf("groups", name), signal), topic);

@@ -126,6 +126,8 @@ async fn add_statistics(
     }
     let selected: BTreeSet<&str> = rows.iter().filter_map(|row| row["topic"].as_str()).collect();
     queues.retain(|queue| selected.contains(queue.topic.as_str()));
+    // Requests for queues without a leader would otherwise use up the time of the others.
+    queues.sort_by_cached_key(|queue| lacks_leader(call, queue));
     let (counts, rates) =
         tokio::join!(Counts::of_all(&call.session, &queues, is_single), rates(&call.session, &queues));
     // Autoscalers request one queue or a page, and would read a missing field as 0.
@@ -137,7 +139,8 @@ async fn add_statistics(
         if must_be_complete && (counts.is_none() || rate.is_none()) {
             return Err(unavailable(call, queue));
         }
-        row["state"] = json!(if counts.is_some() { "running" } else { "down" });
+        // A leader that is merely slow to report its counts is still running.
+        row["state"] = json!(if counts.is_none() && lacks_leader(call, queue) { "down" } else { "running" });
         let Some(counts) = counts else { continue };
         counts.write_messages(row);
         row["consumers"] = json!(counts.consumers);
@@ -150,6 +153,10 @@ async fn add_statistics(
         }
     }
     Ok(())
+}
+
+fn lacks_leader(call: &Call, queue: &ListedAmqpQueue) -> bool {
+    (0..queue.partitions).any(|partition| leader(&call.session, queue, partition).is_none())
 }
 
 pub(super) fn readable_name(call: &Call, listed: &ListedAmqpQueue) -> String {

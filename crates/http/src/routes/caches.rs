@@ -44,6 +44,12 @@ pub(super) fn routes() -> Routes {
 }
 
 parameters! { KeyQuery in Query { key: Option<String>, key_base64: Option<String>, } }
+parameters! {
+    Counting in Query {
+        /// Leave out unavailable partitions instead of failing.
+        partial: Option<bool>,
+    }
+}
 parameters! { Deletion in Query { key: Option<String>, key_base64: Option<String>, if_version: Option<u64>, } }
 parameters! {
     Listing in Query {
@@ -119,7 +125,15 @@ body! {
     }
 }
 response! { CachePartition { partition: u32, keys: u64, bytes: u64, } }
-response! { CacheTotals { keys: u64, bytes: u64, partitions: Vec<CachePartition>, } }
+response! {
+    CacheTotals {
+        keys: u64,
+        bytes: u64,
+        partitions: Vec<CachePartition>,
+        /// Unless this is empty, the totals are only lower bounds.
+        unavailable_partitions: Vec<u32>,
+    }
+}
 response! {
     CacheItem {
         /// Null if it is in `key_base64`.
@@ -291,14 +305,24 @@ fn invalid_position(text: &str) -> ApiError {
 }
 
 /// Count a cache's keys and bytes
-#[utoipa::path(get, path = in_topic!("/cache"), params(TopicPath),
+#[utoipa::path(get, path = in_topic!("/cache"), params(TopicPath, Counting),
     responses((status = 200, description = "In total and per partition.", body = CacheTotals)))]
-async fn describe_cache(session: Session, Path(path): Path<TopicPath>) -> Result<Json<CacheTotals>> {
-    let all = session.cache(&path.name()).await?.stats().await?;
+async fn describe_cache(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(counting): Query<Counting>,
+) -> Result<Json<CacheTotals>> {
+    let cache = session.cache(&path.name()).await?;
+    let (all, unavailable_partitions) = if counting.partial == Some(true) {
+        let stats = cache.available_stats().await?;
+        (stats.available.into_values().collect(), stats.unavailable)
+    } else {
+        (cache.stats().await?, Vec::new())
+    };
     let partitions =
         all.iter().map(|one| CachePartition { partition: one.partition, keys: one.keys, bytes: one.bytes });
     let (keys, bytes) = (all.iter().map(|one| one.keys).sum(), all.iter().map(|one| one.bytes).sum());
-    Ok(Json(CacheTotals { keys, bytes, partitions: partitions.collect() }))
+    Ok(Json(CacheTotals { keys, bytes, partitions: partitions.collect(), unavailable_partitions }))
 }
 
 /// List keys

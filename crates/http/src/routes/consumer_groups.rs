@@ -44,7 +44,13 @@ response! {
         protocol_type: Option<String> = text(group.protocol_type),
     }
 }
-response! { ConsumerGroups { items: Vec<ConsumerGroupSummary>, } }
+response! {
+    ConsumerGroups {
+        items: Vec<ConsumerGroupSummary>,
+        /// The coordinators that did not respond. Their groups are missing.
+        unavailable_coordinators: Vec<u32>,
+    }
+}
 response! { PartitionName from one: TopicPartition { topic: String = one.topic.to_string(), partition: u32, } }
 response! {
     GroupMember from member: lockgate_client::GroupMember {
@@ -92,6 +98,8 @@ parameters! {
     GroupFilter in Query {
         /// Only the groups that read the topic with this full name, or have offsets in it.
         topic: Option<String>,
+        /// Leave out the groups of unavailable coordinators instead of failing.
+        partial: Option<bool>,
     }
 }
 
@@ -100,12 +108,17 @@ parameters! {
     responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
 async fn list_consumer_groups(session: Session, Query(filter): Query<GroupFilter>) -> Result<Json<ConsumerGroups>> {
     session.admin().refresh_metadata().await?;
-    let mut groups = session.groups().list().await?;
+    let (mut groups, unavailable_coordinators) = if filter.partial == Some(true) {
+        let list = session.groups().list_available().await?;
+        (list.items, list.unavailable_coordinators)
+    } else {
+        (session.groups().list().await?, Vec::new())
+    };
     if let Some(topic) = filter.topic {
         let id = session.topology(&names::topic(&topic)).await?.id;
         groups.retain(|group| group.topics.contains(&id.0));
     }
-    Ok(Json(ConsumerGroups { items: all(groups) }))
+    Ok(Json(ConsumerGroups { items: all(groups), unavailable_coordinators }))
 }
 
 /// Describe a consumer group

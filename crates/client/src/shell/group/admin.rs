@@ -13,6 +13,7 @@ use crate::config::{Start, require};
 use crate::core::{Resend, Topic};
 use crate::error::ClientError;
 use crate::group::{TopicPartition, check_namespace, parse_name};
+use crate::shell::partial::{Partial, gather};
 use crate::shell::{Bounds, Client, Cursors};
 
 /// Groups per page of a listing.
@@ -29,6 +30,16 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct Groups {
     client: Client,
+}
+
+/// The result of [`Groups::list_available`].
+#[derive(Clone, PartialEq, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupList {
+    /// Ordered by name.
+    pub items: Vec<proto::GroupSummary>,
+    /// The partitions of the groups' internal topic whose groups are missing.
+    pub unavailable_coordinators: Vec<u32>,
 }
 
 /// The result of [`Groups::describe`].
@@ -113,15 +124,39 @@ impl Groups {
         let mut groups: Vec<proto::GroupSummary> = Vec::new();
         let Some(topic) = coordinator::groups_topic(&self.client).await? else { return Ok(groups) };
         for partition in 0..topic.partitions {
-            let mut after = Some(String::new());
-            while let Some(last) = after {
-                let request = proto::ListGroups { topic_id: topic.id.0, partition, after: last, limit: PAGE };
-                let page: proto::ListGroupsOk = self.client.call(&request, Resend::Safe).await?;
-                after = page.groups.last().filter(|_| page.more).map(|group| group.name.clone());
-                groups.extend(page.groups);
-            }
+            groups.extend(self.list_of(topic.id.0, partition).await?);
         }
         groups.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(groups)
+    }
+
+    /// Like [`list`](Self::list), without the groups whose coordinator does not respond within 5 s of the first.
+    ///
+    /// # Errors
+    /// [`ClientError::Unavailable`] if no coordinator responds.
+    pub async fn list_available(&self) -> Result<GroupList, ClientError> {
+        let Some(topic) = coordinator::groups_topic(&self.client).await? else { return Ok(GroupList::default()) };
+        let topic_id = topic.id.0;
+        let listings = gather(topic.partitions, |partition| {
+            let groups = self.clone();
+            async move { groups.list_of(topic_id, partition).await }
+        });
+        let Partial { available, unavailable } = listings.await?;
+        let mut items: Vec<proto::GroupSummary> = available.into_values().flatten().collect();
+        items.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(GroupList { items, unavailable_coordinators: unavailable })
+    }
+
+    /// Lists the groups of one coordinator.
+    async fn list_of(&self, topic_id: u64, partition: u32) -> Result<Vec<proto::GroupSummary>, ClientError> {
+        let mut groups = Vec::new();
+        let mut after = Some(String::new());
+        while let Some(last) = after {
+            let request = proto::ListGroups { topic_id, partition, after: last, limit: PAGE };
+            let page: proto::ListGroupsOk = self.client.call(&request, Resend::Safe).await?;
+            after = page.groups.last().filter(|_| page.more).map(|group| group.name.clone());
+            groups.extend(page.groups);
+        }
         Ok(groups)
     }
 

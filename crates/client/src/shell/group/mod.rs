@@ -6,5 +6,5 @@ mod feeds;
 mod reader;
 mod session;
 
-pub use self::admin::{GroupDescription, GroupMember, Groups, PartitionProgress, Reset};
+pub use self::admin::{GroupDescription, GroupList, GroupMember, Groups, PartitionProgress, Reset};
 pub use self::reader::GroupReader;

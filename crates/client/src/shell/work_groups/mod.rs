@@ -17,6 +17,7 @@ pub use self::redrive::{Redrive, RedriveReport};
 use super::client::Client;
 use crate::core::{Resend, Topic};
 use crate::error::ClientError;
+use crate::shell::partial::{Partial, gather};
 
 /// The work groups of one queue or stream. Created by [`Client::work_groups`].
 ///
@@ -82,6 +83,18 @@ impl WorkGroups {
     /// Returns a group's message counts, indexed by partition.
     pub async fn stats(&self, group: &str) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
         self.count(checked(group)?, false).await
+    }
+
+    /// Like [`stats`](Self::stats), without the partitions that are unavailable.
+    pub async fn available_stats(&self, group: &str) -> Result<Partial<proto::DescribeWorkOk>, ClientError> {
+        let topic_id = self.client.id_of(&self.topic)?;
+        let group = checked(group)?;
+        gather(self.topic.partitions, |partition| {
+            let client = self.client.clone();
+            let describe = proto::DescribeWork { topic_id, partition, group: group.clone(), ..Default::default() };
+            async move { client.call::<_, proto::DescribeWorkOk>(&describe, Resend::Safe).await }
+        })
+        .await
     }
 
     async fn count(&self, group: String, seals: bool) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
