@@ -141,10 +141,9 @@ impl AppendClock {
     }
 
     /// The time for retention and producer expiry. It is the log's, so a jump of this node's clock expires nothing, but
-    /// never later than this node's time: a leader whose clock is years ahead would make all replicas delete
-    /// everything.
-    pub fn for_ages(&mut self, now: Now) -> WallMs {
-        self.stamp(now).min(now.wall)
+    /// never later than the time that most nodes agree on: a clock that is years ahead would delete everything.
+    pub fn for_ages(&mut self, now: Now, agreed: WallMs) -> WallMs {
+        self.stamp(now).min(agreed)
     }
 
     /// The offset from the wall clock that has to be logged before the next record, if the last one no longer holds.
@@ -261,7 +260,7 @@ mod tests {
         let mut clock = AppendClock::after(WallMs(0));
         clock.follow(now(0, 10_000));
         clock.applied(WallMs(9_000_000_000));
-        assert_eq!(clock.for_ages(now(1_000, 11_000)), WallMs(11_000));
+        assert_eq!(clock.for_ages(now(1_000, 11_000), WallMs(11_000)), WallMs(11_000));
         assert_eq!(clock.stamp(now(1_000, 11_000)), WallMs(9_000_000_000), "append times never go back");
     }
 

@@ -55,6 +55,14 @@ pub struct WriteBudget {
     pub writes: usize,
 }
 
+/// The terms on which a shard may delete data.
+#[derive(Clone, Copy)]
+pub struct ViewLease {
+    pub until: MonoTime,
+    /// How far the node's wall clock is ahead of most of its peers'. Nothing ages by that part.
+    pub clock_lead_ms: u64,
+}
+
 /// How long an object is likely to be needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lifetime {
@@ -154,8 +162,8 @@ pub enum Message {
     OfNode(Command),
     /// The sender's health has changed.
     Health(ShardHealth),
-    /// The views that precede this message are current enough to delete data until then.
-    ViewLease(MonoTime),
+    /// The views that precede this message are current enough to delete data.
+    ViewLease(ViewLease),
     /// Every broker honors AMQP's definitions up to this catalog version.
     Routed {
         version: u64,
@@ -330,7 +338,7 @@ impl fmt::Debug for MeshFrame {
             Message::AmqpReply { origin, payload, .. } => {
                 write!(f, "{origin}: a direct reply of {} bytes", payload.len())
             }
-            Message::ViewLease(until) => write!(f, "view lease until {until:?}"),
+            Message::ViewLease(lease) => write!(f, "view lease until {:?}", lease.until),
             Message::Health(health) => {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
             }

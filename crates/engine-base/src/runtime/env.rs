@@ -39,6 +39,8 @@ pub struct Env {
     pub is_behind: bool,
     /// Until then, the controller confirms no change that the view lacks and that may protect data.
     pub view_lease_end: MonoTime,
+    /// How far the wall clock was ahead of most peers' when that lease was renewed.
+    pub clock_lead_ms: u64,
     /// Every broker honors AMQP's definitions up to this catalog version.
     pub routed_version: u64,
     /// The finalized cluster features.
@@ -87,6 +89,7 @@ impl Env {
             node,
             is_behind: false,
             view_lease_end: MonoTime(0),
+            clock_lead_ms: 0,
             routed_version: 0,
             features: 0,
             view: Arc::default(),
@@ -110,6 +113,11 @@ impl Env {
     pub fn steady_wall(&self) -> WallMs {
         let elapsed_ms = self.uptime_ms();
         self.now.wall.max(WallMs(self.started.wall.0.saturating_add_unsigned(elapsed_ms - elapsed_ms / 10)))
+    }
+
+    /// The latest time by which data may expire: the wall clock, unless most peers' clocks are far behind it.
+    pub fn agreed_wall(&self) -> WallMs {
+        WallMs(self.now.wall.0.saturating_sub_unsigned(self.clock_lead_ms))
     }
 
     /// Whether the view is current enough to delete data by its rules.

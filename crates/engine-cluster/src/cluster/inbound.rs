@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_catalog::features::LEVEL_1;
 use lockgate_catalog::view::ClusterView;
 use lockgate_engine_base::api::native::open_envelope;
 use lockgate_engine_base::api::output::Output;
@@ -10,8 +11,8 @@ use lockgate_engine_base::config::limits::{DIAL_MS, PEER_KEEPALIVE_MS, PEER_SILE
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_wire::proto::{self, LinkClass};
 use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Offset, Op, OutFrame, PartitionId, ReplicaId, ShardId,
-    Term, TopicId, replication,
+    ConnectionId, Error, ErrorKind, Frame, FrameKind, MonoTime, NodeId, Offset, Op, OutFrame, PartitionId, ReplicaId,
+    ShardId, Term, TopicId, replication,
 };
 
 use super::event::{Caller, PeerEvent};
@@ -128,7 +129,9 @@ impl Inbound {
                 Ok(None)
             }
             (State::Authenticated(_), Some(Op::Ping)) => {
-                self.send(env, outbox, connection, OutFrame::response(id, &proto::PingOk {}));
+                let clock = env.has_features(LEVEL_1).then(|| env.now.wall.0.to_be_bytes().to_vec().into());
+                let response = OutFrame::new(FrameKind::Response, id, &proto::PingOk {}, Vec::from_iter(clock));
+                self.send(env, outbox, connection, response);
                 self.last_received = env.now.mono;
                 Ok(None)
             }

@@ -18,6 +18,7 @@ use lockgate_wire::{
 use prost::Message;
 
 use super::PeerStatus;
+use super::clocks::PeerClock;
 use super::directory::is_seed;
 use super::event::PeerEvent;
 use super::handshake::Handshake;
@@ -88,6 +89,7 @@ struct Up {
     confirmed_quickly: MonoTime,
     /// The node has announced its shutdown.
     is_draining: bool,
+    clock: Option<PeerClock>,
 }
 
 /// The result of handling a frame.
@@ -364,6 +366,7 @@ impl Link {
                     confirmed: MonoTime(0),
                     confirmed_quickly: now,
                     is_draining: false,
+                    clock: self.identity.as_ref().and_then(|identity| PeerClock::new(identity.wall_ms, env.now)),
                 });
                 self.backoff.succeeded();
                 self.unreachable = None;
@@ -380,6 +383,9 @@ impl Link {
                 up.is_draining |= frame.op() == Some(Op::GoingAway);
                 if frame.op() == Some(Op::Ping) && frame.kind == FrameKind::Response {
                     up.confirmed = MonoTime(frame.request_id);
+                    if let Ok(wall_ms) = frame.payload[..].try_into() {
+                        up.clock = PeerClock::new(i64::from_be_bytes(wall_ms), env.now);
+                    }
                     if now.ms_since(up.confirmed) < LEASE_MS {
                         up.confirmed_quickly = up.confirmed;
                     }
@@ -389,7 +395,13 @@ impl Link {
         }
     }
 
-    /// Warns about large clock skew, which otherwise shows only when retention deletes records too early or too late.
+    /// The peer's wall clock, if the link is up and the peer has reported it.
+    pub(super) fn clock(&self) -> Option<PeerClock> {
+        let State::Up(up) = &self.state else { return None };
+        up.clock
+    }
+
+    /// Warns about large clock skew, which otherwise shows only in append times and late retention.
     fn compare_clocks(&self, env: &Env, outbox: &mut Outbox) {
         let own = env.now.wall.0;
         let theirs = self.identity.as_ref().map_or(0, |identity| identity.wall_ms);

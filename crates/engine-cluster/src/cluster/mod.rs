@@ -5,6 +5,7 @@
 //! were lost. The replication link is always kept up; a forward link exists only while the gateway uses it. Nothing is
 //! sent before both sides have proved that they know the cluster's secret.
 
+mod clocks;
 mod directory;
 mod discovery;
 mod duplicates;
@@ -261,6 +262,11 @@ impl Peers {
         let unreachable = self.nodes().filter_map(|link| Some((link.node, link.status().unreachable?)));
         let mut rejections = unreachable.filter(|(_, lost)| lost.is_rejected);
         rejections.nth(self.nodes().count().div_ceil(2)).map(|(node, lost)| (node, lost.why.as_str()))
+    }
+
+    /// How far this node's wall clock is ahead of most reachable nodes'; 0 unless that is far.
+    pub fn clock_lead_ms(&self, env: &Env) -> u64 {
+        clocks::lead_ms(self.nodes().filter_map(Link::clock), env.now)
     }
 
     pub fn reach_all(&self) -> bool {

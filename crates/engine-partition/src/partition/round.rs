@@ -215,7 +215,7 @@ impl Partition {
     fn retain(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
         // Its last segment may continue behind a part that is missing, which an operator can put back.
         let Some(topic) = self.replica.topic().filter(|_| !self.replica.has_lost_data()) else { return };
-        let time = self.clock.for_ages(env.now);
+        let time = self.clock.for_ages(env.now, env.agreed_wall());
         self.retention.check_hold(env, outbox, &self.replica, &self.log, time);
         if self.retention.is_held_at_startup() {
             let is_full = self.storage_refusal(env, raft).is_some_and(|error| error.kind == ErrorKind::StorageFull);
@@ -230,7 +230,7 @@ impl Partition {
 
     fn plan_compaction(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let Some(topic) = self.replica.topic() else { return };
-        let time = self.clock.for_ages(env.now);
+        let time = self.clock.for_ages(env.now, env.agreed_wall());
         self.log.segments.set_segment_bytes(pressure::segment_bytes(env, topic));
         pressure::purge_surplus(env, raft, &self.replica, &self.log);
         let is_flushed = self.log.unflushed_bytes() == 0 && !self.log.is_in_flight();

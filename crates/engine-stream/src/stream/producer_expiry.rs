@@ -46,7 +46,7 @@ impl ProducerExpiry {
         if cx.raft.space_error(cx.env, cx.replica.journal(), Purpose::Change).is_some() {
             return;
         }
-        let now = cx.clock.for_ages(cx.env.now);
+        let now = cx.clock.for_ages(cx.env.now, cx.env.agreed_wall());
         let Some(change) = eviction(cx, now).or_else(|| self.expiry(cx, now)) else { return };
         let (context, data) = entry::command(change);
         // A rejected proposal is retried at the next check.

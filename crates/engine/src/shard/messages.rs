@@ -78,7 +78,7 @@ impl Shard {
             Message::DeviceSaturated(until) => self.core.env.saturated_until = until,
             Message::DiskShortage(node, shortage) => self.core.env.disks.reported(now, node, shortage),
             Message::Penalty(node, penalty) => self.core.env.penalties.reported(now, node, penalty),
-            Message::ViewLease(until) => self.extend_view_lease(until),
+            Message::ViewLease(lease) => self.extend_view_lease(lease),
             Message::Routed { version } => self.core.env.routed_version = version,
             Message::Detours(node, report) => self.core.router.detours.reported(now, node, &report),
             Message::Resigned { partition, term, node } => {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use lockgate_catalog::view::CATALOG;
-use lockgate_engine_base::api::mesh::Message;
+use lockgate_engine_base::api::mesh::{Message, ViewLease};
 use lockgate_engine_base::config::placement::METADATA_SHARD;
 use lockgate_engine_base::memory::pools::{Pool, Resource};
 use lockgate_engine_metadata::{Leadership, Metadata};
 use lockgate_engine_partition::partition::replicas::contradiction;
 use lockgate_storage::reserve::ReserveStatus;
-use lockgate_wire::{MonoTime, NodeId, proto};
+use lockgate_wire::{NodeId, proto};
 
 use super::cluster_status::ClusterStatus;
 use super::links::{Links, led};
@@ -66,8 +66,10 @@ impl Shard {
     fn tick_catalog(&mut self) {
         self.core.with_metadata(Metadata::tick);
         if let Some(until) = self.core.metadata.as_mut().and_then(|one| one.renew_view_lease(&self.core.env)) {
-            self.core.outbox.broadcast(|| Message::ViewLease(until));
-            self.extend_view_lease(until);
+            let clock_lead_ms = self.core.peers.as_ref().map_or(0, |peers| peers.clock_lead_ms(&self.core.env));
+            let lease = ViewLease { until, clock_lead_ms };
+            self.core.outbox.broadcast(|| Message::ViewLease(lease));
+            self.extend_view_lease(lease);
         }
         while let Some(change) = self.core.metadata.as_mut().and_then(Metadata::leadership_change) {
             match change {
@@ -77,8 +79,9 @@ impl Shard {
         }
     }
 
-    pub(super) fn extend_view_lease(&mut self, until: MonoTime) {
-        if std::mem::replace(&mut self.core.env.view_lease_end, until) <= self.core.env.now.mono {
+    pub(super) fn extend_view_lease(&mut self, lease: ViewLease) {
+        self.core.env.clock_lead_ms = lease.clock_lead_ms;
+        if std::mem::replace(&mut self.core.env.view_lease_end, lease.until) <= self.core.env.now.mono {
             self.core.replicas.wake(|_| true);
         }
     }

@@ -56,6 +56,38 @@ fn a_leader_whose_clock_was_wrong_from_its_start_makes_nothing_old_on_other_node
     assert!(records.iter().map(|value| &value[..1]).eq((0..9).map(|number| number.to_string())), "{}", records.len());
 }
 
+#[test]
+fn a_node_that_starts_with_its_clock_ahead_of_the_others_expires_nothing() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    alter(&mut rig, 0, "retention_ms", "10m");
+    rig.publish(0, 0, "first");
+    rig.cluster.advance(5_000);
+    rig.cluster.kill(2);
+    rig.cluster.wrong_clock = Some((2, 20 * 60_000));
+    rig.restart(2);
+    rig.cluster.advance(30_000);
+    let expired = |rig: &mut Rig| rig.cluster.node(2).metrics(0).logs.segments_expired;
+    assert_eq!(expired(&mut rig), 0);
+    rig.cluster.advance(10 * 60_000);
+    assert_eq!(expired(&mut rig), 1);
+}
+
+#[test]
+fn retention_resumes_once_the_slow_clock_of_the_only_peer_is_corrected() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    alter(&mut rig, 0, "retention_ms", "10m");
+    rig.publish(0, 0, "first");
+    rig.cluster.advance(5_000);
+    rig.cluster.kill(2);
+    rig.cluster.wrong_clock = Some((2, -60 * 60_000));
+    rig.restart(2);
+    rig.cluster.advance(5_000);
+    rig.cluster.kill(1);
+    rig.cluster.wrong_clock = None;
+    rig.cluster.advance(11 * 60_000);
+    assert_eq!(rig.cluster.node(0).metrics(0).logs.segments_expired, 1);
+}
+
 /// Changes a setting of the topic by way of a node, which knows of it then.
 fn alter(rig: &mut Rig, by: usize, name: &str, value: &str) {
     let set = [(name.to_owned(), value.to_owned())].into();

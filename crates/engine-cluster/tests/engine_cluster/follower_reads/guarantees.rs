@@ -141,9 +141,9 @@ fn earlier_retention_on_a_follower_resets_no_reader() {
         s.publish(value);
         s.brokers.advance(5_000);
     }
-    s.brokers.cluster.wrong_clock = Some((s.follower, 2 * 3_600_000));
-    // A partition's time catches up with a wrong clock at twice the normal rate.
-    s.brokers.advance(80_000);
+    // A node that is further ahead uses the others' time.
+    s.brokers.cluster.wrong_clock = Some((s.follower, 55_000));
+    s.brokers.advance(90_000);
     assert_handed_back(s.fetch(0));
     assert_eq!(s.fetch(0).unwrap().1[0], "first");
     s.brokers.advance(3_000);

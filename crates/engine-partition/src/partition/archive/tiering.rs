@@ -61,7 +61,7 @@ impl Tiering {
 
     fn retain(&mut self, cx: &mut Leader<'_>, io: &mut Io, Remote { manifest, .. }: &Remote, retention: &Retention) {
         let start = cx.log.start();
-        let time = WallMs(cx.time).min(cx.env.now.wall);
+        let time = WallMs(cx.time).min(cx.env.agreed_wall());
         let end_position = manifest.end_position + cx.log.bytes_from(Offset(manifest.end));
         let query = Query {
             appended_after_ms: retention.max_age_ms.map_or(i64::MIN, |ms| time.0.saturating_sub_unsigned(ms)),

@@ -138,7 +138,7 @@ pub fn expire_ids(cx: &mut StreamContext<'_>) {
         && cx.env.may_delete()
         && cx.storage_refusal(Purpose::Change).is_none()
         && oldest.saturating_add_unsigned(topic.config.dedup_window_ms + EXPIRY_LAG_MS)
-            <= cx.clock.for_ages(cx.env.now).0
+            <= cx.clock.for_ages(cx.env.now, cx.env.agreed_wall()).0
     {
         let (context, data) = entry::command(Change::Dedup(expiry(&topic.config, cx.clock.stamp(cx.env.now))));
         // A rejected proposal is repeated at the next visit.
