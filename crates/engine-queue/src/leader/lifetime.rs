@@ -39,7 +39,7 @@ impl Lifetime {
     }
 
     /// Decides and requests the deletion. Returns when to call again.
-    pub(super) fn review(&mut self, cx: &mut Leader<'_>, groups: &BTreeMap<u64, Dispatcher>) -> Option<MonoTime> {
+    pub(super) fn review(&mut self, cx: &mut Leader<'_>, groups: &BTreeMap<u64, Box<Dispatcher>>) -> Option<MonoTime> {
         // One leader does not know the consumers of other partitions.
         if !cx.topic.config.is_temporary() || cx.topic.partitions.len() > 1 {
             // A policy may make it temporary again.
@@ -62,7 +62,7 @@ impl Lifetime {
         let counted = self.dropped_until;
         let end = cx.applied.next_offset().0;
         let unsettled = |group: &Dispatcher| cx.state.of(group.id).unsettled(group.backlog.start.max(counted), end);
-        cx.outbox.metrics.work.count_drops(DropReason::QueueDeleted, groups.values().map(unsettled).sum());
+        cx.outbox.metrics.work.count_drops(DropReason::QueueDeleted, groups.values().map(|one| unsettled(one)).sum());
         self.dropped_until = end;
         if self.next_request.is_none_or(|at| at <= now) {
             cx.outbox.unused_queues.push(cx.id.topic);
@@ -72,7 +72,7 @@ impl Lifetime {
     }
 
     /// When the queue is deleted unless it is used.
-    fn due(&mut self, cx: &Leader<'_>, groups: &BTreeMap<u64, Dispatcher>) -> Option<MonoTime> {
+    fn due(&mut self, cx: &Leader<'_>, groups: &BTreeMap<u64, Box<Dispatcher>>) -> Option<MonoTime> {
         let has_consumers = groups.values().any(|group| group.consumers.may_exist(&group.members));
         if !has_consumers && groups.values().any(|group| group.consumers.is_armed) {
             return Some(cx.now());

@@ -77,8 +77,8 @@ const TAG_COUNTER_BITS: u32 = 40;
 /// The work groups of one partition under one leader. A stream's group runs only once it has been used.
 #[derive(Default)]
 pub struct WorkGroups {
-    /// By the group's id in the catalog.
-    dispatchers: BTreeMap<u64, Dispatcher>,
+    /// By the group's id in the catalog. They are boxed, because a map allocates space for eleven at once.
+    dispatchers: BTreeMap<u64, Box<Dispatcher>>,
     /// The topic version that the dispatchers follow.
     topic_version: u64,
     /// Ledgers of deleted groups, until their removal is proposed.
@@ -105,7 +105,7 @@ impl WorkGroups {
     pub(crate) fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
         let tracked =
             |one: &Dispatcher| one.config.max_bytes.map_or(u64::MAX, |_| one.usage.total(log, one.backlog.indexed));
-        self.dispatchers.values().map(tracked).max()
+        self.dispatchers.values().map(|one| tracked(one)).max()
     }
 
     /// What waits for its work groups in a log that ends here, once it has started them.
@@ -142,7 +142,7 @@ impl WorkGroups {
                 Some(dispatcher) => dispatcher.configure(topic, group),
                 None if self.restarts.contains(group.id) => {}
                 None if topic.kind == TopicKind::Queue || cx.state.contains(group.id) => {
-                    self.dispatchers.insert(group.id, Dispatcher::new(cx, name, group));
+                    self.dispatchers.insert(group.id, Box::new(Dispatcher::new(cx, name, group)));
                 }
                 None => {}
             }
@@ -210,12 +210,13 @@ impl Service for WorkGroups {
             return cx.outbox.reject(origin, &restarting());
         }
         if let WorkRequest::Restart(offset) = request {
-            let old =
-                self.dispatchers.remove(&definition.id).unwrap_or_else(|| Dispatcher::new(cx, &group, definition));
-            return self.dispatchers.extend(self.restarts.start(cx, origin, old, offset).map(|kept| (kept.id, kept)));
+            let old = self.dispatchers.remove(&definition.id);
+            let old = old.map_or_else(|| Dispatcher::new(cx, &group, definition), |old| *old);
+            let kept = self.restarts.start(cx, origin, old, offset);
+            return self.dispatchers.extend(kept.map(|kept| (kept.id, Box::new(kept))));
         }
         let dispatcher =
-            self.dispatchers.entry(definition.id).or_insert_with(|| Dispatcher::new(cx, &group, definition));
+            self.dispatchers.entry(definition.id).or_insert_with(|| Box::new(Dispatcher::new(cx, &group, definition)));
         let sealed = if request.seals() { self.seal.request(cx, dispatcher) } else { Ok(()) };
         if let Err(error) = sealed.and_then(|()| dispatcher.handle(cx, origin, request, self.next_tag)) {
             cx.outbox.reject(origin, &error);
@@ -242,7 +243,7 @@ impl Service for WorkGroups {
         } else if change.restarts {
             self.restarts.applied(cx.outbox, change.group);
             if let Some((name, group)) = cx.topic.work_groups.iter().find(|(_, group)| group.id == change.group) {
-                self.dispatchers.insert(group.id, Dispatcher::new(cx, name, group));
+                self.dispatchers.insert(group.id, Box::new(Dispatcher::new(cx, name, group)));
             }
             self.is_runnable = true;
         } else if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
@@ -263,12 +264,12 @@ impl Service for WorkGroups {
     }
 
     fn has_requests(&self) -> bool {
-        self.dispatchers.values().any(Dispatcher::has_requests) || !self.restarts.is_empty()
+        self.dispatchers.values().any(|one| one.has_requests()) || !self.restarts.is_empty()
     }
 
     fn measure_memory(&self, usage: &mut Usage) {
         usage[Pool::Reads] += self.records.bytes as u64;
-        usage[Pool::Queues] += self.dispatchers.values().map(report::memory_bytes).sum::<u64>();
+        usage[Pool::Queues] += self.dispatchers.values().map(|one| report::memory_bytes(one)).sum::<u64>();
     }
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
@@ -330,7 +331,7 @@ impl Deliveries for WorkGroups {
     }
 
     fn interrupt(&mut self, env: &Env, subscription: (SessionRef, SubscriptionId), undelivered_tag: Option<u64>) {
-        for Dispatcher { members, backlog, .. } in self.dispatchers.values_mut() {
+        for Dispatcher { members, backlog, .. } in self.dispatchers.values_mut().map(Box::as_mut) {
             backlog.put_back(members.interrupt(env, subscription, undelivered_tag));
         }
         self.wake();
