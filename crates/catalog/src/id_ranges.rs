@@ -24,6 +24,13 @@ impl IdRanges {
         self.ranges.entries_from(&0_u64).copied()
     }
 
+    /// The ranges that an earlier set did not have.
+    pub(crate) fn grown_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (u64, u64)> {
+        self.ranges
+            .compared(&before.ranges)
+            .filter_map(|(first, last, old)| (old != Some(last)).then_some((*first, *last)))
+    }
+
     /// How many ids are in the set.
     pub fn count(&self) -> u64 {
         self.ranges().map(|(first, last)| last - first + 1).sum()
@@ -64,6 +71,15 @@ impl IdRanges {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+
+    #[test]
+    fn a_later_set_names_only_the_ranges_that_have_grown() {
+        let mut before = IdRanges::default();
+        (1..3_000).for_each(|id| before.insert(3 * id));
+        let mut ids = before.clone();
+        [4, 5, 4_501, 20_000].into_iter().for_each(|id| ids.insert(id));
+        assert_eq!(Vec::from_iter(ids.grown_since(&before)), [(3, 6), (4_500, 4_501), (20_000, 20_000)]);
+    }
 
     #[test]
     fn ids_join_into_as_few_ranges_as_there_are_gaps() {

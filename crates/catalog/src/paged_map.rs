@@ -124,6 +124,17 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         at.map_or_else(|at| at.checked_sub(1), Some).map(|at| &self.pages[page][at])
     }
 
+    /// The [unshared](Self::unshared) entries, each with its value in `other`. Both are read in order, which is far
+    /// cheaper than a lookup for each.
+    pub(crate) fn compared<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a K, &'a V, Option<&'a V>)> {
+        let mut theirs = other.unshared(self).peekable();
+        self.unshared(other).map(move |(key, value)| {
+            while theirs.next_if(|(their, _)| their < key).is_some() {}
+            let next = theirs.next_if(|(their, _)| their == key).map(|(_, value)| value);
+            (key, value, next.or_else(|| other.get(key)))
+        })
+    }
+
     /// The entries of the pages that `other` does not share, in key order. They include every entry that differs.
     pub(crate) fn unshared<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, V)> {
         let pages = if Arc::ptr_eq(&self.pages, &other.pages) { &[] } else { &self.pages[..] };

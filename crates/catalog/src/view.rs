@@ -4,6 +4,7 @@
 //! Shards read it without a lock. The catalog works on the same structure, which is why only it can change one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
@@ -283,8 +284,22 @@ impl ClusterView {
     /// The topics that were created or changed since an earlier view. The cost follows the change if this view
     /// descends from that one.
     pub fn changed_topics<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Arc<TopicView>> {
-        let candidates = self.topics.unshared(&before.topics).map(|(_, topic)| topic);
-        candidates.filter(|topic| before.topic(topic.id).is_none_or(|old| old.version != topic.version))
+        self.topics.compared(&before.topics).filter_map(|(_, topic, old)| {
+            old.is_none_or(|old| !Arc::ptr_eq(old, topic) && old.version != topic.version).then_some(topic)
+        })
+    }
+
+    /// The topics of an earlier view that this one lacks, at the same cost.
+    pub fn removed_topics<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Arc<TopicView>> {
+        before.topics.compared(&self.topics).filter_map(|(_, topic, new)| new.is_none().then_some(topic))
+    }
+
+    /// Ranges of deleted partitions that include all those deleted since an earlier view, at the same cost.
+    pub fn deleted_partitions<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = RangeInclusive<PartitionId>> {
+        let id = |topic, partition| PartitionId { topic: TopicId(topic), partition };
+        self.deleted_topics
+            .grown_since(&before.deleted_topics)
+            .map(move |(first, last)| id(first, 0)..=id(last, u32::MAX))
     }
 
     /// The topics whose full names come after `name`, in the order of their names.

@@ -88,11 +88,9 @@ impl History {
                 Some(step) => recent.push(step),
                 None => (recent.steps, recent.size) = (VecDeque::new(), 0),
             }
-            if recent.view.as_ref().is_none_or(|before| before.deleted_topics() != view.deleted_topics()) {
-                let deleted = recent.leaders.table.keys().filter(|id| view.deleted_topics().contains(id.topic.0));
-                deleted.copied().collect::<Vec<_>>().into_iter().for_each(|id| recent.leaders.set(id, None));
-            }
-            recent.view = Some(view.clone());
+            let before = recent.view.replace(view.clone()).unwrap_or_default();
+            let deleted = view.deleted_partitions(&before).flat_map(|ids| recent.leaders.table.range(ids));
+            Vec::from_iter(deleted.map(|(id, _)| *id)).into_iter().for_each(|id| recent.leaders.set(id, None));
         });
     }
 
@@ -171,7 +169,7 @@ fn changes(before: &ClusterView, view: &ClusterView) -> Vec<Change> {
     // A tenant lists its namespaces with their topic counts.
     let mut tenants: BTreeSet<&str> = BTreeSet::new();
     if before.deleted_topics() != view.deleted_topics() {
-        for topic in before.topics().filter(|topic| view.topic(topic.id).is_none()) {
+        for topic in view.removed_topics(before) {
             add(ChangedObject::Topic, Some(topic.name.clone()), true);
             add(ChangedObject::Assignment, Some(topic.name.clone()), true);
             tenants.extend(topic.name.split('/').next());

@@ -4,6 +4,7 @@
 //! highest term wins. Entries are hints: a stale one costs a client a retry, never data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::{NodeId, PartitionId, Term, TopicId};
@@ -111,8 +112,8 @@ impl Leaders {
     }
 
     /// Forgets deleted partitions.
-    pub fn keep(&mut self, is_kept: impl Fn(PartitionId) -> bool) {
-        self.known.retain(|partition, _| *partition == CATALOG || is_kept(*partition));
+    pub fn forget(&mut self, deleted: RangeInclusive<PartitionId>) {
+        self.known.extract_if(deleted, |partition, _| *partition != CATALOG).for_each(drop);
     }
 }
 

@@ -160,9 +160,7 @@ impl Shard {
             self.status.replicas.check_soon();
         }
         // A partition that this view lacks may be in the next one.
-        if !std::ptr::eq(view.deleted_topics(), before.deleted_topics()) {
-            self.core.router.leaders.keep(|partition| !view.deleted_topics().contains(partition.topic.0));
-        }
+        view.deleted_partitions(&before).for_each(|deleted| self.core.router.leaders.forget(deleted));
         self.core.router.refresh(env, view, self.core.peers.as_ref(), &before);
         self.core.gateway.routes_changed();
         self.core.sessions.dismiss_unrouted(env);

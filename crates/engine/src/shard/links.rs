@@ -70,7 +70,9 @@ impl Links<'_> {
     }
 
     pub(super) fn leader_is(&mut self, partition: PartitionId, term: Term, node: NodeId, broadcast: bool) {
-        if self.router.leader_is(self.outbox, partition, (term, node), broadcast) {
+        // An announcement may arrive after the deletion, and nothing would remove it again.
+        let is_deleted = self.env.view.deleted_topics().contains(partition.topic.0);
+        if !is_deleted && self.router.leader_is(self.outbox, partition, (term, node), broadcast) {
             self.gateway.routes_changed();
         }
     }
