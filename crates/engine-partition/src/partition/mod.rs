@@ -47,6 +47,7 @@ pub use self::completion::Completion;
 use self::files::Files;
 use self::follower_reads::{FollowerReads, ReadingFollowers};
 use self::memory::MemoryShare;
+use self::replicas::Dormant;
 use self::retention_rules::RetentionRules;
 use self::schedule::MaintenanceSchedule;
 use self::snapshot_transfer::{Receiver, Sender};
@@ -79,6 +80,8 @@ pub struct Partition {
     sender: Sender,
     receiver: Receiver,
     schedule: MaintenanceSchedule,
+    /// Only its table changes this.
+    dormant: Option<Dormant>,
     /// At the last visit it was the leader without a lease, so another leader may have been elected.
     lacks_lease: bool,
     /// In this round, the service's writes wait for a checkpoint or a snapshot transfer to advance.
@@ -117,6 +120,7 @@ impl Partition {
             sender: Sender::default(),
             receiver: Receiver::default(),
             schedule: MaintenanceSchedule::default(),
+            dormant: None,
             lacks_lease: false,
             is_paced: false,
             work: 0,

@@ -10,6 +10,9 @@ use lockgate_wire::MonoTime;
 
 use super::pressure::Pressure;
 
+/// Nothing expires in a dormant partition without producers, so its maintenance is only a safeguard.
+const DORMANT_MS: u64 = 600_000;
+
 /// When maintenance is next due.
 #[derive(Clone, Copy, Default)]
 pub(super) struct MaintenanceSchedule {
@@ -17,29 +20,50 @@ pub(super) struct MaintenanceSchedule {
     next: MonoTime,
     /// The latest time, which applies while the partition is idle.
     latest: MonoTime,
+    /// The same while it is dormant.
+    dormant_until: MonoTime,
     /// Whether there has been activity since the last maintenance.
     has_activity: bool,
+    /// The last maintenance followed no activity, and none has followed it.
+    is_quiet: bool,
 }
 
 impl MaintenanceSchedule {
     /// The next maintenance time, depending on whether the partition has work in flight.
-    pub(super) fn deadline(self, is_busy: bool) -> MonoTime {
-        if is_busy { self.next } else { self.latest }
+    pub(super) fn deadline(self, is_busy: bool, is_dormant: bool) -> MonoTime {
+        match (is_busy, is_dormant) {
+            (true, _) => self.next,
+            (false, false) => self.latest,
+            (false, true) => self.dormant_until,
+        }
+    }
+
+    pub(super) fn is_quiet(self) -> bool {
+        self.is_quiet
+    }
+
+    /// A dormant partition has woken. Its latest time may have passed, which would hide the activity.
+    pub(super) fn note_activity(&mut self) {
+        self.has_activity = true;
+        self.is_quiet = false;
     }
 
     /// Whether maintenance is due. Call it on every visit: any activity is followed by two maintenance passes, because
     /// the first may only start an operation.
     pub(super) fn is_due(&mut self, env: &Env, replica: &Replica, state: &State) -> bool {
         let now = env.now.mono;
-        let MaintenanceSchedule { next, latest, has_activity } = *self;
+        let MaintenanceSchedule { next, latest, has_activity, .. } = *self;
         if now < next {
-            *self = MaintenanceSchedule { next, latest: next, has_activity: true };
+            self.latest = next;
+            self.note_activity();
             return false;
         }
-        let pause_ms = if has_activity || now < latest { RETENTION_EVERY_MS } else { quiet_ms(env, replica, state) };
+        let is_quiet = !has_activity && now >= latest;
+        let pause_ms = if is_quiet { quiet_ms(env, replica, state) } else { RETENTION_EVERY_MS };
         let next = now.plus_ms(RETENTION_EVERY_MS);
         let latest = now.plus_ms(pause_ms);
-        *self = MaintenanceSchedule { next, latest, has_activity: false };
+        let dormant_until = if state.stream.has_producers() { latest } else { now.plus_ms(DORMANT_MS) };
+        *self = MaintenanceSchedule { next, latest, dormant_until, has_activity: false, is_quiet };
         true
     }
 }

@@ -1,15 +1,19 @@
 //! What a partition reports: to the round's scheduler, to the controller and to operators.
 
+use lockgate_catalog::TopicKind;
 use lockgate_engine_base::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use lockgate_engine_base::config::limits::{PACE_AGAIN_MS, TRANSFER_RESTART_MS};
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_engine_log::replica::{Phase, is_placed};
+use lockgate_engine_queue::WorkGroups;
 use lockgate_engine_service::storage_refusal;
+use lockgate_engine_stream::Services;
 use lockgate_engine_stream::stream::PossibleLoss;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
 
 use super::Partition;
+use super::replicas::Dormant;
 use crate::recovery::set_aside::Applied;
 
 impl Partition {
@@ -56,7 +60,7 @@ impl Partition {
         let was_used = self.log.end() > Offset(0) || self.state.index > LogIndex(0);
         let service = self.service.as_ref().and_then(|service| service.deadline(now));
         let deadlines = [
-            (is_busy || was_used).then(|| self.schedule.deadline(is_busy)),
+            (is_busy || was_used).then(|| self.schedule.deadline(is_busy, self.dormant.is_some())),
             MonoTime::earliest([self.readers.deadline(), service]).filter(|_| !self.lacks_lease),
             self.archiver.as_ref().and_then(|archiver| archiver.deadline(now)),
             self.follower_reads.as_ref().and_then(|reads| reads.deadline()),
@@ -70,6 +74,46 @@ impl Partition {
             self.replica.mover.deadline(),
         ];
         MonoTime::earliest(deadlines)
+    }
+
+    /// What it reports as a [dormant](super::replicas::PartitionTable) partition. `None`: it has more to report, or
+    /// something to do.
+    pub(super) fn dormancy(&self) -> Option<Dormant> {
+        let Self { replica, log, files, state, .. } = self;
+        let is_plain = replica.topic().is_some_and(|topic| topic.kind != TopicKind::Cache && !topic.is_system())
+            && replica.is_serving()
+            && !replica.has_peers()
+            && !replica.is_unsettled()
+            && replica.durability.sync_interval_ms().is_none();
+        let is_empty = || log.start() == log.end() && self.size_bytes() == 0 && log.tail_bytes() == 0;
+        let is_idle = || {
+            self.has_no_requests()
+                && !self.has_runnable_service()
+                && !self.readers.is_runnable()
+                && files.has_nothing_planned()
+                && !files.is_busy()
+                && !files.is_flush_requested()
+                && !state.stream.has_expiring_entries()
+                && state
+                    .work
+                    .policy_ttls
+                    .as_ref()
+                    .zip(replica.topic())
+                    .is_none_or(|(ttls, topic)| !ttls.is_in_doubt(topic))
+        };
+        let is_healthy = || {
+            files.error().is_none()
+                && files.compactor.error.is_none()
+                && !files.checkpoints.is_behind_base()
+                && !self.needs_restart()
+                && self.damaged_places().0 == 0
+                && !self.is_retention_held()
+                && self.archiver.as_ref().is_none_or(|archiver| archiver.error().is_none())
+        };
+        (is_plain && is_empty() && is_idle() && is_healthy()).then(|| Dormant {
+            workers: self.service.as_ref().and_then(Services::work_groups).map_or(0, WorkGroups::workers),
+            has_readers: !self.readers.is_empty(),
+        })
     }
 
     /// Whether no write is waiting for its response.

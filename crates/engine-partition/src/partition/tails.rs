@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::TopicKind;
 use lockgate_engine_base::memory::pools::Pool;
-use lockgate_engine_base::runtime::{Env, Table};
+use lockgate_engine_base::runtime::Env;
 use lockgate_engine_log::log::Amount;
 use lockgate_wire::{MonoTime, Offset, PartitionId};
 
 use super::Partition;
+use super::replicas::PartitionTable;
 
 /// The shard's newest records stay for a first consumer, within these bounds. Growing the process costs CPU time.
 const UNREAD_MS: u64 = 30_000;
@@ -110,13 +111,13 @@ impl Tails {
     /// Evicts the batches that are too old, and those beyond the shard's share of the pool: the unread ones first, and
     /// then the oldest.
     #[inline]
-    pub(super) fn evict(&mut self, env: &Env, partitions: &mut Table<PartitionId, Partition>) {
+    pub(super) fn evict(&mut self, env: &Env, partitions: &mut PartitionTable) {
         let is_behind = self.batches() > 0 && !self.evict_step(env, partitions);
         self.behind_since = is_behind.then_some(env.now.mono);
     }
 
     /// Returns whether it has finished.
-    fn evict_step(&mut self, env: &Env, partitions: &mut Table<PartitionId, Partition>) -> bool {
+    fn evict_step(&mut self, env: &Env, partitions: &mut PartitionTable) -> bool {
         let now = env.now.mono;
         let limit = if env.keeps_recent_records() { env.memory_share(Pool::Recent) } else { 0 };
         let mut freed_bytes = 0;

@@ -101,6 +101,11 @@ impl WorkGroups {
         self.lifetime.dropped_until
     }
 
+    /// The workers of all groups.
+    pub fn workers(&self) -> u64 {
+        self.dispatchers.values().map(|group| report::workers(group)).sum()
+    }
+
     /// An upper bound on the bytes that any one work group has not settled, if it tracks them.
     pub(crate) fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
         let tracked =

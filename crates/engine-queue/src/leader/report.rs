@@ -70,6 +70,10 @@ pub(super) fn respond_deferred(group: &mut Dispatcher, cx: &mut Leader<'_>, is_s
     None
 }
 
+pub(super) fn workers(group: &Dispatcher) -> u64 {
+    group.members.len().max(group.sharers.len()) as u64
+}
+
 pub(super) fn gauges(group: &Dispatcher, state: &Ledgers, applied: &dyn AppliedLog) -> WorkGauges {
     let Backlog { start, delayed, blocked, taken, dead, .. } = &group.backlog;
     let delayed = delayed.len();
@@ -78,14 +82,7 @@ pub(super) fn gauges(group: &Dispatcher, state: &Ledgers, applied: &dyn AppliedL
     let stable_end = applied.stable_offset();
     let unsettled = state.of(group.id).unsettled(*start, stable_end.0.max(*start));
     let ready = unsettled.saturating_sub(delayed + blocked + dead + taken.len());
-    WorkGauges {
-        ready,
-        delayed,
-        leased: taken.len(),
-        blocked,
-        dead,
-        members: group.members.len().max(group.sharers.len()) as u64,
-    }
+    WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: workers(group) }
 }
 
 /// The gauges for metrics, which cannot wait for a survey as a description does. Autoscalers must see no false spike.

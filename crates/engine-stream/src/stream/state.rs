@@ -39,6 +39,17 @@ pub struct Stream {
     pub(crate) mirror: Option<Box<proto::MirrorProgress>>,
 }
 
+impl Stream {
+    pub fn has_producers(&self) -> bool {
+        self.producers.oldest().is_some()
+    }
+
+    /// Whether it has ids or transactions that maintenance has to remove.
+    pub fn has_expiring_entries(&self) -> bool {
+        self.dedup.times().next().is_some() || self.transactions.is_in_use()
+    }
+}
+
 /// Acknowledged records may be missing, and later ones may have their offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PossibleLoss {

@@ -33,7 +33,7 @@ impl Load {
         let mut active = Vec::new();
         replicas
             .partitions
-            .for_each(|one| active.extend((one.work > 0).then(|| (one.id, std::mem::take(&mut one.work)))));
+            .for_each_awake(|one| active.extend((one.work > 0).then(|| (one.id, std::mem::take(&mut one.work)))));
         let total: u64 = active.iter().map(|(_, work)| work).sum();
         active.sort_by_key(|(_, work)| Reverse(*work));
         let busiest = active.iter().take(BUSIEST_MAX).map(|(id, work)| (*id, (100 * work / total) as u32)).collect();

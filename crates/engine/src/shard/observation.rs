@@ -82,7 +82,7 @@ impl Shard {
         metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.core.env.view.version;
         metrics.logs.damaged_places =
-            self.core.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
+            self.core.replicas.partitions.awake().map(|one| one.damaged_places().0 as u64).sum();
         metrics
     }
 
@@ -92,7 +92,7 @@ impl Shard {
             view_version: self.core.env.view.version,
             is_view_open: self.status.unreported_view.is_none(),
             applied: self.probe().group_statuses().map(|(group, status, _)| (group, status.applied)).collect(),
-            is_flushing: self.core.replicas.partitions.values().any(|partition| partition.files.is_flush_requested()),
+            is_flushing: self.core.replicas.partitions.awake().any(|partition| partition.files.is_flush_requested()),
         }
     }
 
@@ -102,7 +102,7 @@ impl Shard {
         let raft = &mut self.core.raft;
         let mut sample = Sample { resources, max_series: env.node.limits.max_series as usize, ..Sample::default() };
         if !self.shutdown.has_begun() {
-            self.core.replicas.partitions.for_each(|partition| partition.sample(env, outbox, raft, &mut sample));
+            self.core.replicas.partitions.observe_each(|partition| partition.sample(env, outbox, raft, &mut sample));
         }
         sample.leaderless =
             self.core.replicas.health().awaiting_leader(&self.core.router.leaders).map(|id| id.topic).collect();

@@ -83,10 +83,10 @@ impl Resources {
             disk_free_bytes: free_bytes,
             replicas: self.usage_meter.measure(env.now.mono, replicas),
         };
-        let checkpoint_bytes = replicas.partitions.values().map(|one| one.state_bytes()).max().unwrap_or(0);
+        let checkpoint_bytes = replicas.partitions.awake().map(|one| one.state_bytes()).max().unwrap_or(0);
         let mut volume =
             VolumeUse { capacity_bytes, free_bytes, reserve, topics: Default::default(), checkpoint_bytes };
-        for partition in replicas.partitions.values().filter(|partition| partition.size_bytes() > 0) {
+        for partition in replicas.partitions.awake().filter(|partition| partition.size_bytes() > 0) {
             // Up to a segment beyond the retention comes and goes, and is no growth.
             let retention = partition
                 .replica

@@ -38,7 +38,7 @@ impl Status {
         self.unreported_view?;
         // A client that is told that a topic now syncs every write assumes that for all of its records.
         let is_busy = raft.host.waits_to_leave_buffered()
-            || replicas.partitions.values().any(|partition| partition.replica.is_opening());
+            || replicas.partitions.awake().any(|partition| partition.replica.is_opening());
         // Until the catalog has this node with its visibility, clients would not be sent here, or would wrongly be.
         let own = env.view.nodes.get(&env.node.node);
         let is_registered = own.is_some_and(|own| own.is_private || !env.node.is_private());
@@ -143,11 +143,10 @@ impl HealthReport<'_> {
         let backups = self.cluster.metadata.map(|metadata| &metadata.backups);
         let partitions = &self.replicas.partitions;
         let error = self.objects.error(self.cluster.env).or_else(|| backups?.store_error());
-        let error =
-            error.or_else(|| partitions.values().find_map(|partition| partition.upload_error(self.cluster.env)));
+        let error = error.or_else(|| partitions.awake().find_map(|partition| partition.upload_error(self.cluster.env)));
         let mut all = backups.map(|backups| backups.impairments(self.cluster.env)).unwrap_or_default();
         all.extend(error.map(|error| (Severity::Warning, format!("object store: {error}"))));
-        let mut held = partitions.values().filter(|partition| partition.is_retention_held());
+        let mut held = partitions.awake().filter(|partition| partition.is_retention_held());
         all.extend(held.next().and_then(|first| self.cluster.env.view.topic(first.id.topic)).map(|topic| {
             let message = format!(
                 "retention is on hold for the first hour in {} partitions, such as of topic {}: their records had expired \

@@ -132,7 +132,7 @@ impl Reclaimer {
             return;
         }
         self.next_state_check = env.now.mono.plus_ms(RECLAIM_EVERY_MS);
-        let live: u64 = replicas.partitions.values().map(Partition::state_bytes).sum();
+        let live: u64 = replicas.partitions.awake().map(Partition::state_bytes).sum();
         let bytes =
             least.max(live / STATE_ENTRIES_DIVISOR).max(live.min(STATE_ENTRY_FILES * env.node.journal.file_bytes));
         if raft.state_entry_bytes >= bytes {
@@ -242,7 +242,7 @@ fn needs_catalog_for_space(env: &Env, raft: &Raft, replicas: &Replicas) -> bool 
     let is_lost =
         |replica: &Partition| replica.replica.has_lost_data() || replica.is_to_be_replaced(env.now.mono, true);
     replicas.may_have_lost_data(raft)
-        || (raft.journals.synced.is_at_limit() && replicas.partitions.values().any(is_lost))
+        || (raft.journals.synced.is_at_limit() && replicas.partitions.awake().any(is_lost))
 }
 
 /// Takes the next step toward releasing a journal's oldest file. Returns a decision once nothing needs that file.
@@ -258,7 +258,7 @@ fn empty_oldest(
     // Groups whose files are behind their base come first.
     let catalog =
         controller.as_ref().filter(|controller| controller.checkpoints.is_behind_base()).map(|_| METADATA_GROUP);
-    let behind = replicas.partitions.values().filter(|partition| partition.files.checkpoints.is_behind_base());
+    let behind = replicas.partitions.awake().filter(|partition| partition.files.checkpoints.is_behind_base());
     let mut to_checkpoint: Vec<GroupId> =
         catalog.into_iter().chain(behind.map(|partition| partition.replica.group)).collect();
     let mut to_carry = Vec::new();

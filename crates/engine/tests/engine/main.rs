@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod cluster;
+mod dormancy;
 mod journal_failure;
 mod lasting_faults;
 mod leaders_change;

@@ -78,7 +78,7 @@ impl Replicas {
     fn add(&mut self, partition: Partition) {
         let id = partition.id;
         self.groups.insert(partition.replica.group, id);
-        self.partitions.insert(id, partition);
+        self.partitions.insert(partition);
         self.schedule.dirty.insert(id);
     }
 
@@ -143,8 +143,11 @@ impl Replicas {
         if !has_changed && std::ptr::eq(view.deleted_topics(), since.deleted_topics()) {
             return;
         }
-        let deleted = self.partitions.values().filter(|partition| view.is_deleted(partition.replica.group));
-        for id in deleted.map(|partition| partition.id).collect::<Vec<_>>() {
+        let in_deleted_topics = view.deleted_partitions(since).flat_map(|ids| {
+            self.partitions.range(*ids.start()..).take_while(move |(id, _)| *id <= ids.end()).map(|(_, one)| one)
+        });
+        let deleted = self.partitions.awake().chain(in_deleted_topics).filter(|one| view.is_deleted(one.replica.group));
+        for id in BTreeSet::from_iter(deleted.map(|partition| partition.id)) {
             self.delete(env, outbox, raft, id);
         }
         // Suspects whose partition was unknown.
@@ -163,7 +166,7 @@ impl Replicas {
 
     fn partitions_changed(&mut self, env: &Env) {
         self.sync_interval_ms =
-            self.partitions.values().filter_map(|partition| partition.replica.durability.sync_interval_ms()).min();
+            self.partitions.awake().filter_map(|partition| partition.replica.durability.sync_interval_ms()).min();
         self.share_tail(env);
     }
 
@@ -174,7 +177,7 @@ impl Replicas {
         let share = (env.node.limits.tail_bytes_per_shard / on_shard as u64)
             .min(2 * env.memory().floor(Pool::Logs) / on_node as u64);
         if share < self.tails.share_bytes {
-            self.wake(|partition| partition.log.tail_bytes() > share);
+            self.schedule_awake(|partition| partition.log.tail_bytes() > share);
         }
         self.tails.share_bytes = share;
     }

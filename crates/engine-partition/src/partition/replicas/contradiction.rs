@@ -42,7 +42,7 @@ pub(super) fn damaged(
 /// A contradiction shows only in entries that are known to be committed. After a crash, segments tell which those are,
 /// but a cache has none.
 pub fn record_state_commits(raft: &mut Raft, replicas: &Replicas) {
-    let stateful = replicas.partitions.values().filter(|one| one.state.has_data() && one.replica.has_peers());
+    let stateful = replicas.partitions.awake().filter(|one| one.state.has_data() && one.replica.has_peers());
     stateful.for_each(|one| raft.host.record_commit(one.replica.group, &mut raft.journals));
 }
 

@@ -99,7 +99,7 @@ impl Replicas {
 
     /// Transfers every leadership that another replica is willing to take.
     pub fn shed_leaderships(&self, raft: &mut Raft) {
-        let led = self.partitions.values().filter(|partition| partition.replica.is_serving());
+        let led = self.partitions.awake().filter(|partition| partition.replica.is_serving());
         led.for_each(|partition| raft.shed_leadership(partition.replica.group, |_| true));
     }
 
@@ -131,7 +131,7 @@ impl Replicas {
 
     /// Elections ignore `prefer_leader`, so a winner that does not match it transfers the leadership to one that does.
     pub fn follow_leader_preferences(&self, env: &Env, raft: &mut Raft) {
-        for replica in self.partitions.values().map(|partition| &partition.replica) {
+        for replica in self.partitions.awake().map(|partition| &partition.replica) {
             if replica.is_serving() && !replica.suits_as_leader(env, replica.id) {
                 raft.shed_leadership(replica.group, |other| {
                     replica.suits_as_leader(env, other) && replica.may_yield_to(env, other)

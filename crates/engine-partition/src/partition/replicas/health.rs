@@ -11,12 +11,12 @@ use lockgate_engine_base::config::limits::{
     NAMED_MAX, REPLACE_EVERY_MS,
 };
 use lockgate_engine_base::config::placement::METADATA_SHARD;
-use lockgate_engine_base::runtime::{Env, Leaders, Outbox, Raft, Table};
+use lockgate_engine_base::runtime::{Env, Leaders, Outbox, Raft};
 use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId, Term};
 use rustc_hash::FxHashMap;
 
-use super::Replicas;
 use super::lag::LagWatch;
+use super::{PartitionTable, Replicas};
 use crate::partition::Partition;
 use crate::partition::memory::budget_impairment;
 use crate::recovery::set_aside::SetAside;
@@ -24,7 +24,7 @@ use crate::recovery::set_aside::SetAside;
 /// Read-only reports about a shard's replicas.
 #[derive(Clone, Copy)]
 pub struct Health<'a> {
-    pub(super) partitions: &'a Table<PartitionId, Partition>,
+    pub(super) partitions: &'a PartitionTable,
     pub(super) groups: &'a FxHashMap<GroupId, PartitionId>,
     pub(super) set_aside: &'a SetAside,
 }
@@ -49,12 +49,13 @@ impl<'a> Health<'a> {
             self.largest_clock_skew(env.now).map_or(0, |(_, ms)| ms.unsigned_abs());
         let metrics = &mut outbox.metrics;
         let host = &raft.host;
-        let partitions = self.partitions.values();
+        let partitions = self.partitions.awake();
         let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
-        metrics.partition.count = partitions.len() as u64;
+        metrics.partition.count = self.partitions.len() as u64;
         metrics.partition.unsynced = count(Partition::needs_restart);
         metrics.replication.set_aside = self.set_aside.count() as u64;
-        metrics.partition.serving = count(|partition| partition.replica.is_serving());
+        metrics.partition.serving =
+            count(|partition| partition.replica.is_serving()) + self.partitions.dormant_count() as u64;
         metrics.partition.failed = count(|partition| partition.replica.is_failed());
         metrics.partition.leaderless = self.leaderless(leaders).count() as u64;
         metrics.logs.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
@@ -66,10 +67,14 @@ impl<'a> Health<'a> {
         }
         let mut topics = BTreeMap::new();
         let mut unreported = TopicMetrics::default();
-        for partition in partitions.clone() {
-            let topic = view.topic(partition.id.topic).filter(|_| env.node.limits.per_topic_metrics);
-            partition
-                .gauge(metrics, topic.map_or(&mut unreported, |topic| topics.entry(topic.name.clone()).or_default()));
+        if env.node.limits.per_topic_metrics {
+            for partition in self.partitions.values() {
+                let topic = view.topic(partition.id.topic).map(|topic| topics.entry(topic.name.clone()).or_default());
+                partition.gauge(metrics, topic.unwrap_or(&mut unreported));
+            }
+        } else {
+            partitions.clone().for_each(|partition| partition.gauge(metrics, &mut unreported));
+            metrics.work.gauges.members += self.partitions.dormant_workers();
         }
         metrics.topics = topics;
         (metrics.replication.in_sync, metrics.replication.lagging, metrics.replication.lag_entries) = (0, 0, 0);
@@ -100,7 +105,7 @@ impl<'a> Health<'a> {
 
     /// How many partitions are waiting for disk space.
     pub fn out_of_space(&self) -> usize {
-        self.partitions.values().filter(|partition| partition.files.is_out_of_space()).count()
+        self.partitions.awake().filter(|partition| partition.files.is_out_of_space()).count()
     }
 
     /// Files that cannot be written. With little traffic, no journal would report that for a long time.
@@ -109,7 +114,7 @@ impl<'a> Health<'a> {
         let full = Some(self.out_of_space()).filter(|partitions| *partitions > 0).map(|partitions| {
             format!("shard {shard}: no disk space for segments or checkpoints ({partitions} partitions)")
         });
-        let mut refused = self.partitions.values().filter_map(|partition| partition.files.refused_file());
+        let mut refused = self.partitions.awake().filter_map(|partition| partition.files.refused_file());
         let refused = refused.next().map(|first| {
             let count = refused.count() + 1;
             format!("shard {shard}: cannot write segments or checkpoints ({count} partitions); the first: {first}")
@@ -120,7 +125,7 @@ impl<'a> Health<'a> {
     /// The first few partitions that have failed or are damaged.
     pub fn impairments(&self, env: &Env) -> impl Iterator<Item = String> {
         let shard = env.shard;
-        let partitions = self.partitions.values();
+        let partitions = self.partitions.awake();
         let unsynced = partitions.clone().filter(|partition| partition.needs_restart()).map(move |partition| {
             format!("shard {shard}: a sync of the segments of partition {} failed; restart the broker", partition.id)
         });
@@ -177,7 +182,7 @@ impl<'a> Health<'a> {
 
     /// The partition led here whose time is furthest from the wall clock, and how far it is ahead.
     fn largest_clock_skew(&self, now: Now) -> Option<(PartitionId, i64)> {
-        let skews = self.partitions.values().map(|partition| (partition.id, partition.clock_skew_ms(now)));
+        let skews = self.partitions.awake().map(|partition| (partition.id, partition.clock_skew_ms(now)));
         skews.max_by_key(|(_, skew_ms)| skew_ms.unsigned_abs())
     }
 
@@ -210,7 +215,7 @@ impl<'a> Health<'a> {
 
     fn leaderless(&self, leaders: &Leaders) -> impl Iterator<Item = &Partition> {
         self.partitions
-            .values()
+            .awake()
             .filter(|partition| !partition.replica.is_serving() && leaders.of(partition.id).is_none())
     }
 
@@ -227,7 +232,7 @@ impl<'a> Health<'a> {
         } else {
             ""
         };
-        let leaderless = self.partitions.values().filter_map(|partition| {
+        let leaderless = self.partitions.awake().filter_map(|partition| {
             partition.replica.leaderless_report(env, raft, partition.log.end(), partition.receiver.is_unfinished())
         });
         ShardHealth {
@@ -240,7 +245,7 @@ impl<'a> Health<'a> {
     /// The selected replicated partitions that are not led here, each with the last term in which it may have been.
     pub fn resignations(&self, raft: &Raft, selects: impl Fn(PartitionId) -> bool) -> Vec<(PartitionId, Term)> {
         let term = |one: &Partition| raft.host.status(one.replica.group).map_or(one.state.term, |status| status.term);
-        let others = self.partitions.values().filter(|one| one.leads_in().is_none() && one.replica.has_peers());
+        let others = self.partitions.awake().filter(|one| one.leads_in().is_none() && one.replica.has_peers());
         others.filter(|one| selects(one.id)).map(|one| (one.id, term(one))).collect()
     }
 
@@ -350,7 +355,7 @@ pub struct CatchUp {
 
 impl CatchUp {
     pub fn start(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
-        let is_replicated = replicas.partitions.values().any(|partition| !raft.host.is_sole(partition.replica.group));
+        let is_replicated = replicas.partitions.awake().any(|partition| !raft.host.is_sole(partition.replica.group));
         self.since = is_replicated.then_some(env.now.mono);
     }
 
@@ -360,7 +365,7 @@ impl CatchUp {
         let Some(since) = self.since else { return };
         let is_connected = std::mem::replace(&mut self.awaited, awaited()).or(self.awaited).is_none();
         let waited_ms = env.now.mono.ms_since(since);
-        let mut partitions = replicas.partitions.values();
+        let mut partitions = replicas.partitions.awake();
         self.lagging =
             partitions.clone().filter(|partition| partition.receiver.is_catching_up(raft, &partition.replica)).count();
         let has_all = is_connected && self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;

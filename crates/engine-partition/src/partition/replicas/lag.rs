@@ -15,7 +15,7 @@ pub struct LagWatch(BTreeMap<PartitionId, MonoTime>);
 
 impl LagWatch {
     pub fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
-        let led = replicas.partitions.values().filter(|partition| partition.replica.is_serving());
+        let led = replicas.partitions.awake().filter(|partition| partition.replica.is_serving());
         let lagging = led.map(|partition| partition.id).filter(|id| lagging_node(env, raft, *id).is_some());
         self.0 = lagging.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
     }

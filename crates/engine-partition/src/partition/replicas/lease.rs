@@ -24,7 +24,7 @@ pub struct LeaseWatch(BTreeMap<PartitionId, MonoTime>);
 
 impl LeaseWatch {
     pub fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
-        let lacking = replicas.partitions.values().filter(|one| lacks_lease(env, raft, one)).map(|one| one.id);
+        let lacking = replicas.partitions.awake().filter(|one| lacks_lease(env, raft, one)).map(|one| one.id);
         self.0 = lacking.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
     }
 

@@ -10,6 +10,7 @@ mod lag;
 mod lease;
 mod replacement;
 mod schedule;
+mod table;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use lockgate_engine_base::api::{
     StreamRequest, undescribed,
 };
 use lockgate_engine_base::assertions::impossible;
-use lockgate_engine_base::runtime::{Env, Movable, Outbox, Raft, Table};
+use lockgate_engine_base::runtime::{Env, Movable, Outbox, Raft};
 use lockgate_engine_log::log::JournaledEntry;
 use lockgate_engine_log::log::readers::{Inspection, hand_back};
 use lockgate_engine_stream::stream::StreamService;
@@ -39,6 +40,8 @@ pub use self::health::{CatchUp, LeaderWatch};
 pub use self::lag::LagWatch;
 pub use self::lease::LeaseWatch;
 use self::schedule::Schedule;
+pub(super) use self::table::Dormant;
+pub use self::table::PartitionTable;
 pub use self::usage::UsageMeter;
 use super::snapshot_transfer::TransferScheduler;
 use super::tails::Tails;
@@ -49,7 +52,7 @@ use crate::recovery::set_aside::SetAside;
 /// The table of a shard's partitions, with the schedule and the budgets that they share.
 #[derive(Default)]
 pub struct Replicas {
-    pub partitions: Table<PartitionId, Partition>,
+    pub partitions: PartitionTable,
     groups: FxHashMap<GroupId, PartitionId>,
     schedule: Schedule,
     followers: FollowerWatch,
@@ -96,6 +99,11 @@ impl Replicas {
         self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
     }
 
+    /// The same for a condition that no dormant partition meets.
+    pub(super) fn schedule_awake(&mut self, matches: impl Fn(&Partition) -> bool) {
+        self.schedule.dirty.extend(self.partitions.awake().filter(|partition| matches(partition)).map(|p| p.id));
+    }
+
     /// See [`Input::Flush`](lockgate_engine_base::api::input::Input::Flush).
     pub fn flush(&mut self, env: &Env) {
         self.partitions.for_each(|one| one.files.request_flush(&one.replica, &one.log, env.now.mono));
@@ -104,6 +112,7 @@ impl Replicas {
 
     pub fn check_invariants(&self) {
         self.partitions.values().for_each(Partition::check_invariants);
+        self.partitions.check_invariants();
     }
 
     pub fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
@@ -177,7 +186,7 @@ impl Replicas {
     }
 
     /// Starts a round: ends what detached sessions had, and collects the partitions that are due. Thousands of
-    /// sessions can break together and every partition has to be asked, so that is done once for all.
+    /// sessions can break together and every partition in use has to be asked, so that is done once for all.
     #[inline]
     pub fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
         self.end_detached(env, outbox);
@@ -217,9 +226,9 @@ impl Replicas {
     pub fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {
         if !self.detached.is_empty() {
             let detached = std::mem::take(&mut self.detached);
-            outbox.metrics.partition.maintained += self.partitions.len() as u64;
-            self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
-            self.wake(Partition::has_runnable_service);
+            let visited = self.partitions.for_each_in_use(|one| one.sessions_detached(env, outbox, &detached));
+            outbox.metrics.partition.maintained += visited as u64;
+            self.schedule_awake(Partition::has_runnable_service);
         }
     }
 
@@ -359,7 +368,11 @@ impl Replicas {
     pub fn reschedule(&mut self, env: &Env, raft: &Raft) {
         let mut dirty = std::mem::take(&mut self.schedule.dirty);
         dirty.retain(|&id| {
-            let Some(partition) = self.partitions.get(&id) else { return false };
+            let Some(mut partition) = self.partitions.get(&id) else { return false };
+            if partition.schedule.is_quiet() && !partition.has_work(raft) {
+                self.partitions.try_dormancy(id);
+                partition = self.partitions.get(&id).expect("it stays in the table");
+            }
             self.schedule.set_due(id, partition.deadline(env.now.mono));
             self.followers.partitions.extend(partition.follower_reads.is_some().then_some(id));
             let has_work = partition.has_work(raft);
@@ -387,7 +400,7 @@ impl Replicas {
 
     /// Requests that were sent to this node may have been lost.
     pub fn link_changed(&mut self, node: NodeId) {
-        self.partitions.for_each(|partition| partition.receiver.lost_source(node));
+        self.partitions.for_each_awake(|partition| partition.receiver.lost_source(node));
     }
 
     pub fn describe(&self, env: &Env, raft: &Raft, view: &ClusterView, id: PartitionId) -> proto::PartitionDescription {

@@ -35,7 +35,7 @@ impl Replicas {
                 time,
             })
         };
-        self.partitions.values().filter_map(report).collect()
+        self.partitions.awake().filter_map(report).collect()
     }
 
     /// A leader has addressed a replica that is not running here. If that is the replacement of the one here, nothing

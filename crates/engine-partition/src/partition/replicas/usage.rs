@@ -21,7 +21,7 @@ impl UsageMeter {
         let elapsed_ms = now.ms_since(std::mem::replace(&mut self.measured_at, now));
         let before = std::mem::take(&mut self.rates);
         let mut all = Vec::new();
-        for partition in replicas.partitions.values() {
+        for partition in replicas.partitions.awake() {
             let id = partition.id;
             let size_bytes = partition.size_bytes();
             let bytes = partition.log.take_traffic() * u64::from(partition.replica.is_serving());

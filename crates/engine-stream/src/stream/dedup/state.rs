@@ -104,7 +104,7 @@ impl Window {
     }
 
     /// When the ids were stored, oldest first.
-    pub(super) fn times(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn times(&self) -> impl Iterator<Item = i64> {
         self.by_offset.iter().map(|(_, seen)| seen.time_ms)
     }
 

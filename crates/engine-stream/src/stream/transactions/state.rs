@@ -132,6 +132,11 @@ impl Participation {
         !self.producers.is_empty()
     }
 
+    /// Whether it has a producer or an aborted range.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.has_producers() || self.aborted.len() > 0
+    }
+
     pub fn first_open(&self) -> Option<Offset> {
         self.starts.first().copied()
     }
