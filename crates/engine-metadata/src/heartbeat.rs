@@ -108,6 +108,7 @@ impl Heartbeats {
             position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
             cannot_reach: peers.unreachable().filter(is_running).filter(was_tried).map(|node| node.0).collect(),
             secret_ids: peers.secret_ids(),
+            replica_capacity: cx.env.node.limits.cache_memory.replica_capacity(),
             impairment: impairment.unwrap_or_default().to_owned(),
             out_of_sync: self.health.values().map(|health| health.out_of_sync).sum(),
             leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),

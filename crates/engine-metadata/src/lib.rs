@@ -214,10 +214,7 @@ impl Metadata {
             let kind = if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported };
             return cx.outbox.reject(origin, &not_enabled(feature, kind));
         }
-        let places = matches!(
-            request,
-            ControllerRequest::OpenGroups | ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. }
-        ) || matches!(&request, ControllerRequest::Amqp(change) if change.declares_queue());
+        let places = request.places_replicas();
         // A client that has seen all nodes ready must get a topic with the default replication factor for all of them.
         let is_small = cx.view.nodes.len() < DEFAULT_REPLICATION_FACTOR as usize;
         if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.has_pending_registration() {
@@ -227,6 +224,8 @@ impl Metadata {
         if places {
             self.controller.filling =
                 self.planner.as_ref().map(|planner| planner.usage.current().filling()).unwrap_or_default();
+            let capacities = self.planner.iter().flat_map(|planner| planner.liveness.replica_capacities());
+            self.controller.capacity.reported.extend(capacities);
         }
         let avoided = if places { cx.unusable() } else { cx.unreachable() };
         self.controller.handle(cx.env, cx.outbox, cx.raft, origin, request, avoided);

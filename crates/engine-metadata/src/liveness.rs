@@ -83,6 +83,12 @@ impl Liveness {
         running.filter_map(|(node, known)| self.last(now, *node, known)).map(|(_, last)| last.out_of_sync).sum()
     }
 
+    /// How many replicas each node has memory for, as far as that is known.
+    pub(super) fn replica_capacities(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let all = self.heard.iter().map(|(node, (_, last))| (*node, last.replica_capacity));
+        all.filter(|(_, capacity)| *capacity > 0)
+    }
+
     /// The state changes that are due.
     pub(super) fn transitions(&mut self, env: &Env, view: &ClusterView, peers: Option<&Peers>) -> Vec<ClusterChange> {
         let now = env.now.mono;
@@ -136,6 +142,9 @@ impl Liveness {
                 }
                 None => "the catalog leader is waiting for its first heartbeat".to_owned(),
                 Some((_, last)) if !last.impairment.is_empty() => last.impairment.clone(),
+                Some((_, last)) if (1..=view.load(*node).held as u64).contains(&last.replica_capacity) => {
+                    format!("its memory allows only {} replicas", last.replica_capacity)
+                }
                 _ if 2 * cut_off > others => format!("{cut_off} of {others} other running nodes cannot reach it"),
                 _ => return None,
             };

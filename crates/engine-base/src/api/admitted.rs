@@ -410,6 +410,12 @@ pub enum ClusterRequest {
 }
 
 impl ControllerRequest {
+    /// Whether it may create partitions.
+    pub fn places_replicas(&self) -> bool {
+        matches!(self, Self::OpenGroups | Self::CreateTopic(_) | Self::AddPartitions { .. })
+            || matches!(self, Self::Amqp(change) if change.declares_queue())
+    }
+
     /// The cluster feature that it needs, if admission has not checked it.
     pub fn needed_feature(&self) -> Option<u64> {
         match self {

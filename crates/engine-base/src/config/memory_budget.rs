@@ -1,7 +1,10 @@
-//! The limits on the memory of a node's cache replicas.
+//! The limits on the memory of a node's caches, and on the number of its replicas.
 
 /// What a process needs without any cache.
 const BASE_BYTES: u64 = 128 << 20;
+
+/// What an idle replica is charged, with its part of the catalog.
+pub const REPLICA_BYTES: u64 = 20 << 10;
 
 /// The configured cache limit and the process's memory limit, from which the caches' budget is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +48,11 @@ impl MemoryBudget {
     #[inline]
     pub fn ceiling_bytes(&self) -> u64 {
         self.usable_bytes() / 4 * 3
+    }
+
+    /// The replicas that the node takes. They leave the other pools their share even beside full caches.
+    pub fn replica_capacity(&self) -> u64 {
+        self.usable_bytes() / 5 * 2 / REPLICA_BYTES
     }
 
     /// Why a replica is not held in memory, and the remedy.

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use lockgate_wire::proto;
 
+use crate::config::memory_budget::{MemoryBudget, REPLICA_BYTES};
+
 /// The part of the memory that is not left to the allocator.
 const BUDGET_PERCENT: u64 = 85;
 /// For the program, Raft's messages, acknowledgements and administration. No pool gets it.
@@ -46,6 +48,8 @@ pub enum Pool {
     Monitoring,
     /// Flushed records of streams. It takes only memory that is unused, and does not count against any other pool.
     Recent,
+    /// The fixed cost of each replica. The controller keeps it within its limit, and the other floors shrink as it grows.
+    Replicas,
 }
 
 /// What a shard can borrow from the others.
@@ -65,7 +69,7 @@ impl Resource {
 }
 
 /// Each pool with its name, and its floor in percent of what the caches leave.
-const POOLS: [(Pool, &str, u64); 17] = [
+const POOLS: [(Pool, &str, u64); 18] = [
     (Pool::Caches, "caches", 0),
     (Pool::Connections, "connections", 16),
     (Pool::Requests, "requests", 3),
@@ -83,6 +87,7 @@ const POOLS: [(Pool, &str, u64); 17] = [
     (Pool::State, "state", 2),
     (Pool::Monitoring, "monitoring", 0),
     (Pool::Recent, "recent", 0),
+    (Pool::Replicas, "replicas", 0),
 ];
 
 /// A script reserves far more than it usually needs, so only pools whose holders can wait give way to it…
@@ -100,8 +105,8 @@ const IGNORE_SCRIPTS: [Pool; 10] = [
     Pool::State,
     Pool::Monitoring,
 ];
-// Caches, scripts and recent records have their own rules.
-const _: () = assert!(YIELD_TO_SCRIPTS.len() + IGNORE_SCRIPTS.len() + 3 == POOLS.len());
+// Caches, scripts, recent records and replicas have their own rules.
+const _: () = assert!(YIELD_TO_SCRIPTS.len() + IGNORE_SCRIPTS.len() + 4 == POOLS.len());
 
 /// A value for each pool.
 #[derive(Default, Debug)]
@@ -183,12 +188,18 @@ impl Registry {
     pub fn divide(&self, process_bytes: u64, cache_bytes: u64, shards: u16) {
         let shard_bytes = (SHARD_BYTES * u64::from(shards.saturating_sub(2))).min(process_bytes / 4);
         let total = process_bytes / 100 * BUDGET_PERCENT - SYSTEM_BYTES.min(process_bytes / 4) - shard_bytes;
-        let percent_bytes = total.saturating_sub(cache_bytes) / 100;
+        let replica_limit = MemoryBudget::new(0, process_bytes).replica_capacity() * REPLICA_BYTES;
+        let replica_bytes = self.used(Pool::Replicas).min(replica_limit) / LIMIT_UNIT_BYTES * LIMIT_UNIT_BYTES;
+        let percent_bytes = total.saturating_sub(cache_bytes + replica_bytes) / 100;
         let mut used = Usage::default();
         let mut borrowed = Usage::default();
         let mut all_floors = 0;
         for &(pool, _, percent) in &POOLS {
-            let floor = if pool == Pool::Caches { cache_bytes } else { percent_bytes * percent };
+            let floor = match pool {
+                Pool::Caches => cache_bytes,
+                Pool::Replicas => replica_bytes,
+                _ => percent_bytes * percent,
+            };
             update(&self.limits.floors[pool], floor);
             all_floors += floor;
             used[pool] = self.used(pool);
@@ -205,6 +216,7 @@ impl Registry {
             exhausted |= u64::from(used[pool] > limit) << pool as u32;
         };
         set_limit(Pool::Caches, cache_bytes);
+        set_limit(Pool::Replicas, replica_limit);
         set_limit(Pool::Scripts, (used[Pool::Scripts] + unused).next_multiple_of(LIMIT_UNIT_BYTES));
         set_limit(Pool::Recent, unused.min(self.spare_bytes.load(Relaxed)) / RECENT_PART);
         let mut share = |pool, all: u64| {
@@ -374,13 +386,17 @@ mod tests {
     fn greedy_pools_keep_their_floors_and_fit_the_budget() {
         let pools = MemoryPools::default();
         let mut held = Footprint::default();
-        let greedy =
-            POOLS.into_iter().map(|(pool, ..)| pool).filter(|pool| !matches!(pool, Pool::Scripts | Pool::Recent));
+        let greedy = POOLS
+            .into_iter()
+            .map(|(pool, ..)| pool)
+            .filter(|pool| !matches!(pool, Pool::Scripts | Pool::Recent | Pool::Replicas));
+        pools.divide(1 << 30, 300 << 20, 2);
+        held.set(&pools, Pool::Replicas, pools.limit(Pool::Replicas));
         for pool in greedy.cycle().take(100) {
             pools.divide(1 << 30, 300 << 20, 2);
             assert!(pools.limit(pool) >= pools.floor(pool));
             held.set(&pools, pool, 0);
-            held.set(&pools, pool, pools.limit(pool) - LIMIT_UNIT_BYTES);
+            held.set(&pools, pool, pools.limit(pool).saturating_sub(LIMIT_UNIT_BYTES));
             assert!(!pools.is_overcommitted());
         }
         assert!(pools.unused_bytes() < 32 << 20);

@@ -6,6 +6,7 @@
 mod access;
 mod amqp;
 mod apply;
+mod capacity;
 mod checkpoints;
 mod expansion;
 mod propagation;
@@ -28,6 +29,7 @@ use lockgate_engine_base::config::placement::METADATA_GROUP;
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, PartitionId, ReplicaId, Term};
 
+use self::capacity::Capacity;
 use self::checkpoints::Checkpoints;
 use self::expansion::Expansions;
 use self::propagation::Propagation;
@@ -82,6 +84,7 @@ pub struct Controller {
     gives_at: LogIndex,
     /// The nodes whose disks are filling, for the placement of new partitions.
     pub(crate) filling: BTreeSet<NodeId>,
+    pub(crate) capacity: Capacity,
     /// The last proposed revocation. Until it is applied, the principal's requests are still admitted.
     shuts_out_at: LogIndex,
     expansions: Expansions,
@@ -121,6 +124,7 @@ impl Controller {
             proposed: VecDeque::new(),
             gives_at: LogIndex(0),
             filling: BTreeSet::new(),
+            capacity: Capacity::default(),
             shuts_out_at: LogIndex(0),
 
             expansions: Expansions::default(),

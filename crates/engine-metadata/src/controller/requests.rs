@@ -8,6 +8,7 @@ use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::features::{BACKUPS, CACHE_TRANSACTIONS, MEMBERSHIP};
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::settings::needed_features;
+use lockgate_catalog::view::ClusterView;
 use lockgate_engine_base::admission::find_topic;
 use lockgate_engine_base::api::{ControllerRequest, Origin, Outcome, Response};
 use lockgate_engine_base::config::limits::PRODUCER_ID_BLOCK;
@@ -19,6 +20,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
 
 use super::access::{gives, lets_in, may_create_principal, shuts_out};
 use super::amqp::{Planned, plan_change};
+use super::capacity::added_replicas;
 use super::relay::{self, OF_NODE};
 use super::{Controller, Wanted};
 
@@ -54,6 +56,11 @@ impl Controller {
         let limits = env.node.topic_limits(env.has_large_values());
         let mut view = self.catalog.view();
         (view.away, view.filling) = (away, self.filling.clone());
+        if request.places_replicas() {
+            self.review_capacity();
+            let full = self.capacity.full_nodes(env, &view);
+            view.away.extend(full);
+        }
         let mut wanted = Wanted::Request(origin);
         // A node's own requests have version 0. So has a client's that was admitted before there was any key.
         let first_access_version = u64::from(!matches!(request, ControllerRequest::ChangeAccess { .. }));
@@ -177,7 +184,15 @@ impl Controller {
             Command::ChangeAmqp { change, .. } if change.is_deletion() => Purpose::Deletion,
             _ => Purpose::Change,
         };
+        let added = added_replicas(command);
+        // A topic that exists gets that error from the catalog instead.
+        let exists = |view: &ClusterView| matches!(command, Command::CreateTopic { name, .. } if view.topic_by_name(name).is_some());
+        if let Some(view) = (!added.is_empty()).then(|| self.catalog.view()).filter(|view| !exists(view)) {
+            self.review_capacity();
+            self.capacity.check(env, &view, &added)?;
+        }
         let index = self.log.append(env, raft, command.encode(), capacity)?;
+        self.capacity.proposed(index, added);
         self.proposed.push_back((index, purpose));
         if gives(command) {
             self.gives_at = index;
@@ -188,6 +203,10 @@ impl Controller {
             self.shuts_out_at = index;
         }
         Ok(())
+    }
+
+    fn review_capacity(&mut self) {
+        self.capacity.keep_pending(|index| self.proposed.binary_search_by_key(&index, |(at, _)| *at).is_ok());
     }
 
     pub(super) fn give_producer_ids(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {

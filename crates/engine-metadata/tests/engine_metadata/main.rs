@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod capacity;
 mod founding;
 mod growth;
 mod lost_disks;

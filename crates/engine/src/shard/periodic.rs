@@ -23,6 +23,7 @@ impl Shard {
         let Some(needs) = self.status.resources.divide_memory(env, &outbox.permits, raft, sessions, gateway) else {
             return;
         };
+        self.status.resources.charge_replicas(env, replicas);
         needs.into_iter().for_each(|(resource, borrows)| env.shares.set_borrowing(resource, borrows));
         let has_many = env.shares.is_large(replicas.tails.recent_bytes(), env.memory().limit(Pool::Recent));
         env.shares.set_borrowing(Resource::Recent, has_many);

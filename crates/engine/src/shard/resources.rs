@@ -6,6 +6,7 @@ use lockgate_catalog::settings::Cleanup;
 use lockgate_engine_base::api::mesh::VolumeUse;
 use lockgate_engine_base::api::output::{Level, Output};
 use lockgate_engine_base::config::limits::CATCH_UP_READS;
+use lockgate_engine_base::config::memory_budget::REPLICA_BYTES;
 use lockgate_engine_base::memory::pools::{Footprint, Pool, Resource};
 use lockgate_engine_base::runtime::{Env, Outbox, Permits, Raft};
 use lockgate_engine_cluster::cluster::Peers;
@@ -66,6 +67,10 @@ impl Resources {
             (Resource::Reads, readers > 0 || permits.caching.count() > 0),
             (Resource::Forwarding, gateway.needs_to_borrow(env, sessions.count())),
         ])
+    }
+
+    pub(super) fn charge_replicas(&mut self, env: &Env, replicas: &Replicas) {
+        self.footprint.set(env.memory(), Pool::Replicas, replicas.partitions.len() as u64 * REPLICA_BYTES);
     }
 
     /// Measures the replicas together with the disk, so that the difference is the space that other files take.
