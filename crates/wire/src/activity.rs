@@ -40,6 +40,7 @@ impl ReadActivityOk {
             is_same
         });
         self.is_truncated |= other.is_truncated;
+        self.is_partial |= other.is_partial;
         let ends = self.sampled_ms.zip(other.sampled_ms);
         other.history.iter().for_each(|(time, point)| self.history.entry(*time).or_default().add(point));
         self.sampled_ms = self.sampled_ms.or(other.sampled_ms);

@@ -238,6 +238,7 @@ impl Partition {
     /// Adds this replica's size, and the backlogs that its service knows.
     pub fn sample(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, sample: &mut Sample) {
         let bytes = self.size_bytes();
+        sample.is_partial |= self.replica.is_opening() && bytes > 0;
         if bytes > 0 {
             let size = sample.sizes.entry(self.id.topic).or_default();
             size.replica_bytes += bytes;

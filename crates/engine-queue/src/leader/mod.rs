@@ -296,6 +296,7 @@ impl Service for WorkGroups {
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         for dispatcher in self.dispatchers.values_mut() {
             self.is_runnable |= dispatcher.survey.is_outdated(cx);
+            sample.is_partial |= dispatcher.survey.unexamined(cx.state.of(dispatcher.id), &dispatcher.backlog) > 0;
             let key = (dispatcher.name.as_str().into(), cx.id.topic);
             sample.queues.entry(key).or_default().add(&report::sample(dispatcher, cx));
         }

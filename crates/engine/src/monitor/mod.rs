@@ -96,6 +96,8 @@ impl Monitor {
         let is_truncated = self.sample.unmeasured > 0 || self.exchanges.is_truncated();
         let mut report =
             ReadActivityOk { is_truncated, exchanges: self.exchanges.rates.clone(), ..ReadActivityOk::default() };
+        // Rates and backlogs are known only from the second sample on.
+        report.is_partial = self.recent.is_empty() || self.sample.is_partial || !self.sample.leaderless.is_empty();
         for (id, size) in &self.sample.sizes {
             let topic = report.topics.entry(id.0).or_default();
             (topic.size_bytes, topic.replica_bytes) = (size.led_bytes, size.replica_bytes);
@@ -162,6 +164,17 @@ mod tests {
     fn rates(monitor: &Monitor, window: ActivityWindow, topic_ids: &[u64]) -> Vec<f64> {
         let request = ReadActivity { window: window as i32, topic_ids: topic_ids.into(), ..ReadActivity::default() };
         monitor.report(&request).history.values().map(|point| point.published_records).collect()
+    }
+
+    #[test]
+    fn the_listing_is_partial_until_a_period_ends_with_a_complete_sample() {
+        let mut monitor = Monitor::default();
+        assert!(monitor.listing().is_partial);
+        let listings = [false, true, false].map(|is_partial| {
+            monitor.record(MonoTime(0), WallMs(0), Sample { is_partial, ..Sample::default() }, BTreeMap::new());
+            monitor.listing().is_partial
+        });
+        assert_eq!(listings, [true, true, false]);
     }
 
     #[test]

@@ -106,6 +106,7 @@ impl Shard {
         }
         sample.leaderless =
             self.core.replicas.health().awaiting_leader(&self.core.router.leaders).map(|id| id.topic).collect();
+        sample.is_partial |= !self.status.is_ready || self.shutdown.has_begun();
         sample.nodes = env.view.nodes.len() as u32;
         self.monitor.moved_topics.retain(|id| env.view.topic(*id).is_some());
         self.monitor.exchanges.forget_deleted(&env.view);

@@ -116,6 +116,9 @@ response! {
         exchanges: Vec<ExchangeActivity>,
         /// A node had more topics or groups than it can report.
         is_truncated: bool,
+        /// A node has just started or taken over, or a partition has no leader. The figures are then lower bounds, and
+        /// topics or groups may be missing.
+        is_partial: bool,
         /// Their partitions and groups are missing.
         unavailable_nodes: Vec<u32>,
     }
@@ -156,6 +159,7 @@ async fn get_activity(session: Session) -> Result<Json<Activity>> {
         groups: groups.collect(),
         exchanges: sum_by_exchange(report.exchanges),
         is_truncated: report.is_truncated,
+        is_partial: report.is_partial,
         unavailable_nodes,
     }))
 }

@@ -109,6 +109,8 @@ pub struct Sample {
     pub unfinished: UnfinishedTransactions,
     /// The topics with a replica here whose partition has no leader to report it.
     pub leaderless: BTreeSet<TopicId>,
+    /// A replica was still opening, or a new leader had not measured its backlogs.
+    pub is_partial: bool,
     /// The cluster's size.
     pub nodes: u32,
     /// Only topics that are not empty.

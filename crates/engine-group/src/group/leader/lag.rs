@@ -45,6 +45,8 @@ pub(super) struct LagMeter {
     ages: BTreeMap<Position, (u64, MonoTime)>,
     lags: BTreeMap<GroupTopic, Lag>,
     unmeasured: u64,
+    /// A pass has ended, and has known the end of every partition.
+    is_complete: bool,
 }
 
 impl LagMeter {
@@ -52,6 +54,7 @@ impl LagMeter {
     pub(super) fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         sample.lags.extend(self.lags.clone());
         sample.unmeasured += self.unmeasured;
+        sample.is_partial |= !self.is_complete && !cx.state.by_name.is_empty();
         if self.samples_to_skip > 0 {
             self.samples_to_skip -= 1;
         } else if self.in_flight.is_empty() && cx.env.has_features(MONITORING) {
@@ -142,6 +145,7 @@ impl LagMeter {
         let now = cx.now();
         let mut lags = BTreeMap::new();
         let mut ages = BTreeMap::new();
+        self.is_complete = self.positions.values().flatten().all(|(partition, _)| self.bounds.contains_key(partition));
         for (key, positions) in std::mem::take(&mut self.positions) {
             let mut records = 0;
             let mut oldest = None;
