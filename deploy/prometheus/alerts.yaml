@@ -243,6 +243,13 @@ groups:
         annotations:
           summary: The lag and queue metrics of {{ $labels.instance }} leave out some groups
           description: Delete unused groups, or raise metrics.max_series.
+      - alert: LockgateLimitNearlyReached
+        expr: lockgate_limit_used_percent >= 80
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value }}% of the limit {{ $labels.limit }}"
+          description: "`lockgate cluster status` names the remedy. At the limit, new items are refused."
       - alert: LockgateTopicsStopped
         expr: lockgate_disk_stopped_topics > 0
         labels: { severity: warning }

@@ -73,6 +73,7 @@ tests:
       - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
       - { series: 'lockgate_queue_failed_total{job="JobsFailed"}', values: 0x9 1x70 }
       - { series: 'lockgate_metrics_omitted_series{job="SeriesOmitted"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_limit_used_percent{job="LimitNearlyReached"}', values: 79x9 80x29 79x40 }
       - { series: 'lockgate_volume_free_bytes{job="DiskFilling"}', values: 16x9 14x29 16x40 }
       - { series: 'lockgate_volume_bytes{job="DiskFilling"}', values: 100x80 }
     promql_expr_test:
@@ -139,6 +140,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="LockgateDiskFilling",job="DiskFilling"}', value: 1 }
+          - { labels: '{alertname="LockgateLimitNearlyReached",job="LimitNearlyReached"}', value: 1 }
           - { labels: '{alertname="LockgateSeriesOmitted",job="SeriesOmitted"}', value: 1 }
           - { labels: '{alertname="LockgateQueueFallingBehind",job="QueueFallingBehind"}', value: 1 }
           - { labels: '{alertname="LockgateGroupFallingBehind",job="GroupFallingBehind"}', value: 1 }

@@ -3,6 +3,7 @@
 pub mod admission;
 mod emptied;
 mod leader;
+mod limits;
 mod offsets_topic;
 mod pending;
 mod removals;

@@ -14,6 +14,7 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
 use super::emptied::{self, Emptied};
+use super::limits::REMEDY;
 use super::pending::{Pending, PendingOffsets};
 use super::removals::{Removal, Removals};
 use super::rewind::Rewind;
@@ -22,7 +23,7 @@ use super::share::state::Shares;
 /// Groups per coordinator. Replicas have to agree on it, so it is no setting.
 pub(crate) const MAX_GROUPS: usize = 25_000;
 /// The memory of one coordinator's committed offsets: some three million without metadata.
-const MAX_OFFSET_BYTES: usize = 256 << 20;
+pub(super) const MAX_OFFSET_BYTES: usize = 256 << 20;
 
 /// A member of a group. This is also its stored form.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -198,7 +199,7 @@ pub(crate) fn not_found(group: &str) -> Error {
 }
 
 pub(crate) fn too_many_groups() -> Error {
-    let message = format!("the group's coordinator is at its limit of {MAX_GROUPS} groups; delete unused groups");
+    let message = format!("the group's coordinator is at its limit of {MAX_GROUPS} groups; {REMEDY}");
     Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_GROUPS as u64)
 }
 
@@ -419,9 +420,8 @@ impl Groups {
         if self.offset_bytes + growth <= MAX_OFFSET_BYTES {
             return Ok(());
         }
-        let message = format!(
-            "the group's coordinator is at its limit of {MAX_OFFSET_BYTES} bytes of offsets; delete unused groups"
-        );
+        let message =
+            format!("the group's coordinator is at its limit of {MAX_OFFSET_BYTES} bytes of offsets; {REMEDY}");
         Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSET_BYTES as u64))
     }
 

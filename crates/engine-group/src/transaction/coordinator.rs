@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_engine_base::api::metrics::{Sample, ShardMetrics, TopicMetrics};
+use lockgate_engine_base::api::metrics::{Limit, Sample, ShardMetrics, TopicMetrics};
 use lockgate_engine_base::api::{Origin, Outcome, ServiceRequest, TransactionRequest, TransactionStep};
 use lockgate_engine_base::assertions::impossible;
 use lockgate_engine_base::runtime::{Outbox, Ticket};
@@ -206,6 +206,12 @@ impl Service for TransactionCoordinator {
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         queries::measure(cx, &self.tasks, &mut sample.unfinished);
+        let limit = Limit {
+            name: "transactional_ids",
+            what: "transactional ids of one coordinator",
+            remedy: "have producers reuse their ids",
+        };
+        sample.limits.add(limit, cx.state.by_id.len(), super::task::MAX_IDS);
     }
 
     fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {

@@ -1,7 +1,7 @@
 //! What a partition reports: to the round's scheduler, to the controller and to operators.
 
 use lockgate_catalog::TopicKind;
-use lockgate_engine_base::api::metrics::{Sample, ShardMetrics, TopicMetrics};
+use lockgate_engine_base::api::metrics::{Limit, Sample, ShardMetrics, TopicMetrics};
 use lockgate_engine_base::config::limits::{PACE_AGAIN_MS, TRANSFER_RESTART_MS};
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_engine_log::replica::{Phase, is_placed};
@@ -15,6 +15,12 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Now, Offset, ReplicaId
 use super::Partition;
 use super::replicas::Dormant;
 use crate::recovery::set_aside::Applied;
+
+const CURSORS: Limit = Limit {
+    name: "cursors",
+    what: "cursors of one partition",
+    remedy: "delete unused cursors, or raise limits.cursors_per_partition",
+};
 
 impl Partition {
     /// Whether it stays in the round.
@@ -249,6 +255,11 @@ impl Partition {
             && let Some(open) = self.state.stream.transactions.measure(self.clock.stamp(env.now))
         {
             sample.transactions.entry(self.id.topic).or_default().add(&open);
+        }
+        if let cursors @ 1.. = self.state.stream.cursors.len()
+            && self.replica.is_serving()
+        {
+            sample.limits.add(CURSORS, cursors, env.node.limits.cursors_per_partition as usize);
         }
         self.with_service(env, outbox, raft, |service, leader| service.sample(leader, sample));
     }

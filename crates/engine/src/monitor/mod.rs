@@ -2,6 +2,7 @@
 //!
 //! The server asks for a sample at multiples of the interval, so the periods of all shards and nodes line up.
 
+pub(crate) mod catalog_limits;
 mod exchanges;
 mod period;
 

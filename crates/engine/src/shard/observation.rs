@@ -14,6 +14,7 @@ use lockgate_wire::{ConnectionId, MonoTime, WallMs, proto};
 
 use super::status::HealthReport;
 use super::{Core, Probe, SessionFacts, Shard, node_inspection, readiness};
+use crate::monitor::catalog_limits;
 
 impl Shard {
     /// The view that this shard's responses describe.
@@ -107,6 +108,9 @@ impl Shard {
         sample.leaderless =
             self.core.replicas.health().awaiting_leader(&self.core.router.leaders).map(|id| id.topic).collect();
         sample.is_partial |= !self.status.is_ready || self.shutdown.has_begun();
+        if env.shard == METADATA_SHARD {
+            catalog_limits::measure(env, &mut sample.limits);
+        }
         sample.nodes = env.view.nodes.len() as u32;
         self.monitor.moved_topics.retain(|id| env.view.topic(*id).is_some());
         self.monitor.exchanges.forget_deleted(&env.view);
@@ -203,7 +207,7 @@ impl Shard {
     }
 
     pub(super) fn health(&self) -> HealthReport<'_> {
-        let Self { core, frontend, store, objects, status, .. } = self;
+        let Self { core, frontend, store, objects, status, monitor, .. } = self;
         let Core { outbox, raft, replicas, sessions, .. } = core;
         HealthReport {
             cluster: core.cluster_status(),
@@ -215,6 +219,7 @@ impl Shard {
             store,
             objects,
             status,
+            limits: &monitor.sample.limits,
         }
     }
 

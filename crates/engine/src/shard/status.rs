@@ -1,6 +1,7 @@
 //! Readiness, health and metrics, gathered from the components.
 
 use lockgate_catalog::view::CATALOG;
+use lockgate_engine_base::api::metrics::LimitUse;
 use lockgate_engine_base::api::output::Output;
 use lockgate_engine_base::config::limits::NAMED_MAX;
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
@@ -69,6 +70,7 @@ pub(super) struct HealthReport<'a> {
     pub(super) store: &'a Store,
     pub(super) objects: &'a Objects,
     pub(super) status: &'a Status,
+    pub(super) limits: &'a LimitUse,
 }
 
 impl HealthReport<'_> {
@@ -122,6 +124,8 @@ impl HealthReport<'_> {
         all.extend(full.map(|error| (Severity::Notice, error.message.clone())));
         all.extend(self.cluster.router.impairment(env).map(|message| (Severity::Critical, message)));
         all.extend(self.replicas.health().clock_skew(env).map(|message| (Severity::Notice, message)));
+        let severity = |is_reached| if is_reached { Severity::Warning } else { Severity::Notice };
+        all.extend(self.limits.warnings().map(|(message, is_reached)| (severity(is_reached), message)));
         all.extend(self.backup_impairments());
         all.extend_from_slice(&self.status.host_problems);
         all

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod dormancy;
+mod fullness;
 mod journal_failure;
 mod lasting_faults;
 mod leaders_change;

@@ -156,7 +156,8 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
             metric.name.ends_with("certificate_expires_at_seconds") || metric.name == "lockgate_backup_age_seconds";
         assert_eq!(
             shown > 0,
-            !is_optional && !matches!(metric.label, Some("topic" | "group,topic" | "owner" | "command,code" | "pool")),
+            !is_optional
+                && !matches!(metric.label, Some("topic" | "group,topic" | "owner" | "command,code" | "pool" | "limit")),
             "{}",
             metric.name
         );

@@ -12,6 +12,7 @@ mod forward;
 mod groups;
 mod journals;
 mod latencies;
+mod limits;
 mod logs;
 mod mesh;
 mod partitions;
@@ -42,6 +43,7 @@ pub use self::forward::{ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome}
 pub use self::groups::GroupMetrics;
 pub use self::journals::JournalMetrics;
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
+pub use self::limits::{Fullness, Limit, LimitUse};
 pub use self::logs::LogMetrics;
 pub use self::mesh::MeshMetrics;
 pub use self::partitions::PartitionMetrics;

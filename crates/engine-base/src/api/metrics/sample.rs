@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lockgate_wire::TopicId;
 
-use super::{OpenTransactions, UnfinishedTransactions};
+use super::{LimitUse, OpenTransactions, UnfinishedTransactions};
 
 /// The node's memory and data volume, as the server has measured them. 0: unknown.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -111,6 +111,8 @@ pub struct Sample {
     pub leaderless: BTreeSet<TopicId>,
     /// A replica was still opening, or a new leader had not measured its backlogs.
     pub is_partial: bool,
+    /// Those of the partitions that the shard leads; on shard 0, also the catalog's.
+    pub limits: LimitUse,
     /// The cluster's size.
     pub nodes: u32,
     /// Only topics that are not empty.

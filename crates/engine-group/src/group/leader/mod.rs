@@ -367,6 +367,7 @@ impl Service for Coordinator {
         self.measure_kafka_bytes(cx.env);
         self.feed.measure_memory(cx);
         self.lag.sample(cx, sample);
+        super::limits::measure(cx.state, &mut sample.limits);
     }
 
     fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {

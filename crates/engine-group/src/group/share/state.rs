@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, Reason};
 use prost::Message;
 
 /// The sizes of all groups, of one group, and of its configuration. Replicas have to agree on them.
-const MAX_BYTES: usize = 64 << 20;
+pub(crate) const MAX_BYTES: usize = 64 << 20;
 const MAX_GROUP_BYTES: usize = 2 << 20;
 const MAX_CONFIG_BYTES: usize = 4 << 10;
 /// What a group or a member counts beyond its texts.

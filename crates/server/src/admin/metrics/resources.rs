@@ -1,5 +1,7 @@
 //! The metrics of the memory pools, the disk watermarks and the worker threads.
 
+use std::collections::BTreeMap;
+
 use lockgate_wire::proto::MemoryPool;
 
 use super::MetricKind::Gauge;
@@ -13,7 +15,23 @@ fn pools(snapshot: &Snapshot) -> impl Iterator<Item = MemoryPool> {
     snapshot.status.pools().into_iter().flat_map(|pools| pools.describe())
 }
 
+fn limits(snapshot: &Snapshot) -> BTreeMap<&'static str, u64> {
+    let mut percents = BTreeMap::new();
+    for (limit, fullness) in snapshot.shards.iter().flat_map(|shard| shard.engine.sample.limits.iter()) {
+        let percent = percents.entry(limit.name).or_default();
+        *percent = fullness.percent().max(*percent);
+    }
+    percents
+}
+
 pub(super) const RESOURCE_METRICS: &[Metric] = &[
+    by(
+        "limit",
+        Gauge,
+        "lockgate_limit_used_percent",
+        "The use of a limit that history can fill, in the fullest place on this node.",
+        |s| limits(s).into_iter().map(|(name, percent)| (name.to_owned(), Number(percent))).collect(),
+    ),
     by("pool", Gauge, "lockgate_memory_pool_bytes", "Memory that a pool uses or has reserved.", |s| {
         pools(s).map(|pool| (pool.name, Number(pool.used_bytes))).collect()
     }),
