@@ -163,6 +163,7 @@ pub enum GroupOp {
         offsets: Vec<GroupOffset>,
         /// The transaction that they belong to.
         producer: Option<TransactionalProducer>,
+        is_kafka: bool,
     },
     /// With the offsets from this one on.
     Describe(lockgate_wire::proto::OffsetKey),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::defaults::{FOLLOWER_READ_DEFAULTS, RECENT_RECORD_DEFAULTS};
+use lockgate_catalog::defaults::{FOLLOWER_READ_DEFAULTS, GROUP_EXPIRY_DEFAULTS, RECENT_RECORD_DEFAULTS};
 use lockgate_catalog::features::{FOLLOWER_READS, LASTING_FAULTS, LEVEL_1, MEMBERSHIP};
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
@@ -218,6 +218,10 @@ impl Env {
         limits.recent_records.unwrap_or(
             self.view.defaults_version >= RECENT_RECORD_DEFAULTS && limits.tail_bytes_per_shard >= TAIL_BYTES_DEFAULT,
         )
+    }
+
+    pub fn expires_kafka_groups(&self) -> bool {
+        self.node.limits.expires_kafka_groups.unwrap_or(self.view.defaults_version >= GROUP_EXPIRY_DEFAULTS)
     }
 
     /// Whether another node has this one's region and zone.

@@ -215,8 +215,8 @@ pub fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Res
     if body.producer.is_some() {
         check_feature(admission, TRANSACTIONS)?;
     }
-    let proto::CommitOffsets { member, instance, epoch, offsets, producer, .. } = body.clone();
-    let op = GroupOp::Commit { member, instance, epoch, offsets, producer };
+    let proto::CommitOffsets { member, instance, epoch, offsets, producer, is_kafka, .. } = body.clone();
+    let op = GroupOp::Commit { member, instance, epoch, offsets, producer, is_kafka };
     admit_for(admission, (body.topic_id, body.partition), &group, op)
 }
 

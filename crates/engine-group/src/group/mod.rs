@@ -2,6 +2,7 @@
 
 pub mod admission;
 mod emptied;
+mod items;
 mod leader;
 mod limits;
 mod offsets_topic;
@@ -10,9 +11,11 @@ mod removals;
 mod rewind;
 pub mod share;
 mod state;
+mod usage;
 
+pub use self::items::GroupItem;
 pub use self::leader::Coordinator;
-pub use self::state::{Action, Commit, GroupChange, GroupItem, Groups, Member, Membership, Ownership};
+pub use self::state::{Action, Commit, GroupChange, Groups, Member, Membership, Ownership};
 
 /// A serving leader, as this machine's service sees it.
 type Leader<'a> = lockgate_engine_service::Leader<'a, Groups>;

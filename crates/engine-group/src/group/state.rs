@@ -3,7 +3,6 @@
 //! A commit is checked against the ownership at its place in the log, so the check and the write are atomic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::once;
 use std::sync::Arc;
 
 use lockgate_backup::format::SavedOffsets;
@@ -14,11 +13,13 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
 use super::emptied::{self, Emptied};
+use super::items::{GroupItem, group_items};
 use super::limits::REMEDY;
 use super::pending::{Pending, PendingOffsets};
 use super::removals::{Removal, Removals};
 use super::rewind::Rewind;
 use super::share::state::Shares;
+use super::usage::Usage;
 
 /// Groups per coordinator. Replicas have to agree on it, so it is no setting.
 pub(crate) const MAX_GROUPS: usize = 25_000;
@@ -122,6 +123,9 @@ pub struct Membership {
     /// If this change ends the group, it is reported as empty until then. Needs the feature "empty groups".
     #[prost(int64, optional, tag = "6")]
     pub empty_until_ms: Option<i64>,
+    /// The partition time, or 0. Needs the feature "level 1".
+    #[prost(int64, tag = "7")]
+    pub time_ms: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -139,6 +143,9 @@ pub struct Commit {
     /// [`TRANSACTIONS`](lockgate_catalog::features::TRANSACTIONS).
     #[prost(message, optional, tag = "9")]
     pub producer: Option<proto::TransactionalProducer>,
+    /// A group that it creates is a Kafka group. Needs the feature "level 1".
+    #[prost(bool, tag = "10")]
+    pub is_kafka: bool,
 }
 
 impl GroupChange {
@@ -167,6 +174,7 @@ pub struct Group {
     pub offsets: PagedMap<PartitionId, GroupOffset>,
     /// Its members last changed under Kafka's consumer protocol. An empty group keeps that type.
     pub(crate) was_consumer: bool,
+    pub(crate) usage: Usage,
 }
 
 /// The memory that an offset is charged. Replicas have to agree on it.
@@ -300,6 +308,8 @@ let epoch = commit.epoch;
         if !change.changed.is_empty() || !change.removed.is_empty() {
             self.was_consumer = change.is_consumer;
         }
+        let members = change.changed.values().chain(self.members.values().map(Arc::as_ref));
+        self.usage = self.usage.after(change.time_ms, members);
         self.members.retain(|id, _| !change.removed.contains(id));
         self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
         if !change.deleted_topics.is_empty() {
@@ -468,9 +478,13 @@ impl Machine for Groups {
             }
             Some(Action::Commit(commit)) => {
                 self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
+                let is_new = self.get(name).is_none();
                 match commit.producer {
                     Some(producer) => self.put_pending(ProducerId(producer.id), name, &commit.offsets)?,
                     None => self.put_offsets(name, &commit.offsets)?,
+                }
+                if is_new && commit.is_kafka && self.get(name).is_some() {
+                    self.entry(name).usage.is_kafka = true;
                 }
                 Ok(Some(proto::CommitOffsetsOk {}.into()))
             }
@@ -532,6 +546,7 @@ impl Machine for Groups {
         }
         let group = self.entry(&item.name);
         (group.generation, group.was_consumer) = (item.generation, item.was_consumer);
+        group.usage = item.usage.unwrap_or_default();
         for (id, member) in item.members {
             match group.members.get_mut(&id) {
                 Some(known) => Arc::make_mut(known).owned.extend(member.owned),
@@ -541,42 +556,4 @@ impl Machine for Groups {
         item.offsets.into_iter().for_each(|offset| self.put_offset(&item.name, offset));
         Some(())
     }
-}
-
-/// A part of a consumer group.
-#[derive(Clone, PartialEq, Message)]
-pub struct GroupItem {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(uint64, tag = "2")]
-    generation: u64,
-    /// A member that appears again has further partitions.
-    #[prost(btree_map = "string, message", tag = "3")]
-    members: BTreeMap<String, Member>,
-    #[prost(message, repeated, tag = "4")]
-    offsets: Vec<GroupOffset>,
-    /// If set, the item has only a pending offset of this producer's transaction, whose rank is in `generation`.
-    #[prost(int64, optional, tag = "9")]
-    producer: Option<i64>,
-    /// If set, the item has only this part of a share group.
-    #[prost(message, optional, tag = "10")]
-    share: Option<proto::ShareGroupOk>,
-    #[prost(bool, tag = "11")]
-    was_consumer: bool,
-    /// If set, the item has only this record.
-    #[prost(message, optional, tag = "12")]
-    emptied: Option<Emptied>,
-}
-
-fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> + use<> {
-    let item =
-        GroupItem { name, generation: group.generation, was_consumer: group.was_consumer, ..GroupItem::default() };
-    let members = group.members.clone().into_iter().flat_map(|(id, member)| {
-        let bare = Member { owned: Vec::new(), ..Member::clone(&member) };
-        let parts: Vec<_> = member.owned.chunks(PER_ITEM).map(<[_]>::to_vec).collect();
-        once(Vec::new()).chain(parts).map(move |owned| [(id.clone(), Member { owned, ..bare.clone() })].into())
-    });
-    let offsets = group.offsets.frozen().map(|(_, offset)| (BTreeMap::new(), vec![offset]));
-    let parts = members.map(|members| (members, Vec::new())).chain(offsets);
-    parts.map(move |(members, offsets)| GroupItem { members, offsets, ..item.clone() })
 }

@@ -28,7 +28,7 @@ const TIMEOUT_MS: u64 = 8_000;
 const _: () = assert!(LEASE_EXPIRY_MS + YIELD_MS < TIMEOUT_MS && TIMEOUT_MS < CONTROLLER_TIMEOUT_MS);
 
 /// The runtime settings by which brokers delete data.
-const DELETION_SETTINGS: [&str; 2] = ["cache.max_memory_bytes", "groups.expire_after"];
+const DELETION_SETTINGS: [&str; 3] = ["cache.max_memory_bytes", "groups.expire_after", "groups.expire_kafka"];
 /// The topic settings that protect each write as it is made. A leader cannot postpone that, so it has to be replaced.
 const WRITE_SETTINGS: [&str; 5] = ["fsync", "min_ack", "ttl_ms", "dedup_window_ms", "dedup_max_ids"];
 

@@ -69,8 +69,13 @@ fn large_work_and_consumer_groups_are_restored_in_steps_as_they_were_when_the_sn
     let member = Member { instance: 9, owned, ..Member::default() };
     let join = Membership { generation: 1, changed: [("m".into(), member.clone())].into(), ..Membership::default() };
     let offset = |partition| GroupOffset { topic_id: 1, partition, metadata: "x".repeat(4_096), ..Default::default() };
-    let commit =
-        Commit { member: "m".into(), instance: 9, epoch: 1, offsets: (0..50).map(offset).collect(), producer: None };
+    let commit = Commit {
+        member: "m".into(),
+        instance: 9,
+        epoch: 1,
+        offsets: (0..50).map(offset).collect(),
+        ..Commit::default()
+    };
     let group = |action| Change::Group(GroupChange { name: "g".into(), action: Some(action) });
     for change in [Change::Work(work), group(Action::Membership(join)), group(Action::Commit(commit))] {
         assert!(matches!(state.apply(Term(1), &change, false), Effects::Verdict(Ok(_))));

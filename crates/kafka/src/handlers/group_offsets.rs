@@ -161,8 +161,8 @@ async fn try_commit(cx: &Cx, committer: Committer, requested: ByTopic<Position>)
         let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
         let member = if generation < 0 { String::new() } else { member.clone() };
         let epoch = generation as u64;
-        store(cx, proto::CommitOffsets { topic_id, partition, group, member, instance: 0, epoch, offsets, producer })
-            .await
+        let commit = proto::CommitOffsets { topic_id, partition, group, member, epoch, offsets, ..Default::default() };
+        store(cx, proto::CommitOffsets { producer, is_kafka: true, ..commit }).await
     };
     let committed = committed.await.map_err(|error: lockgate_wire::Error| match error.kind {
         // A commit from outside a group that has members.

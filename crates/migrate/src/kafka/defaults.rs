@@ -68,7 +68,18 @@ pub(crate) async fn of_groups(config: Option<&BrokerConfig>, target: &Target) ->
         let problem = "the target does not reveal when it deletes idle groups";
         return Ok(Some(Finding::warning(SUBJECT, problem, "check `lockgate settings get groups.expire_after`")));
     };
-    let Some(expiry_ms @ 1..) = value::duration_ms(&ours.value) else { return Ok(None) };
+    let Some(expiry_ms @ 1..) = value::duration_ms(&ours.value) else {
+        let may_expire = listed.settings.iter().any(|one| one.name == "groups.expire_kafka" && one.value != "off");
+        let minutes = config.and_then(|config| config.number("offsets.retention.minutes"));
+        let longer = minutes.filter(|minutes| may_expire && minutes.saturating_mul(MINUTE_MS) > WEEK_MS);
+        return Ok(longer.map(|minutes| {
+            let problem = format!(
+                "the target may delete an idle group's offsets after 7d, and the source's offsets.retention.minutes is \
+                 {minutes}"
+            );
+            Finding::warning(SUBJECT, problem, "to keep them, run `lockgate settings set groups.expire_kafka=off`")
+        }));
+    };
     let theirs = match config.and_then(|config| config.number("offsets.retention.minutes")) {
         Some(minutes) if minutes.saturating_mul(MINUTE_MS).unsigned_abs() <= expiry_ms => return Ok(None),
         Some(minutes) => minutes.to_string(),
@@ -78,5 +89,9 @@ pub(crate) async fn of_groups(config: Option<&BrokerConfig>, target: &Target) ->
         "the target deletes an idle group's offsets after {}, and the source's offsets.retention.minutes is {theirs}",
         ours.value
     );
-    Ok(Some(Finding::warning(SUBJECT, problem, "to keep them, run `lockgate settings set groups.expire_after=0ms`")))
+    Ok(Some(Finding::warning(
+        SUBJECT,
+        problem,
+        "to keep them, run `lockgate settings set groups.expire_after=0ms groups.expire_kafka=off`",
+    )))
 }

@@ -441,6 +441,10 @@ impl Config {
                 heartbeat_ms: values.number("sessions.heartbeat") as u32,
                 reconnect_grace_ms: values.number("sessions.reconnect_grace"),
                 group_expiry_ms: values.number("groups.expire_after"),
+                expires_kafka_groups: match values.word("groups.expire_kafka") {
+                    "auto" => None,
+                    word => Some(word == "on"),
+                },
                 send_stall_ms: values.number("sessions.send_stall_timeout"),
                 drain_ms: drain_timeout_ms,
                 // Leaves space in the frame for the timestamps of ten thousand small batches.

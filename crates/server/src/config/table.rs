@@ -476,6 +476,7 @@ pub const SETTINGS: &[Setting] = &[
     runtime("compaction.bytes_per_second"),
     runtime("compaction.memory_bytes"),
     runtime("groups.expire_after"),
+    runtime("groups.expire_kafka"),
     runtime("scrub.bytes_per_second"),
     runtime("scrub.every"),
     backup::URL,

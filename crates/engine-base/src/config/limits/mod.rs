@@ -44,6 +44,8 @@ pub struct Limits {
     pub send_stall_ms: u64,
     /// A consumer group without members or commits for this long is deleted; 0: never.
     pub group_expiry_ms: u64,
+    /// Whether Kafka groups expire after a week while that is 0. `None`: the cluster's defaults decide.
+    pub expires_kafka_groups: Option<bool>,
     /// Cursors of a partition. A commit under a new name is refused with `limit_reached`.
     pub cursors_per_partition: u32,
     /// Idempotent producers that a partition remembers. If none can be evicted, a new one is rejected with `limit_reached`.
@@ -178,6 +180,7 @@ impl Default for Limits {
             dormant_bytes_per_shard: 16 << 20,
             send_stall_ms: 30_000,
             group_expiry_ms: 0,
+            expires_kafka_groups: None,
             cursors_per_partition: 10_000,
             producers_per_partition: 10_000,
             producers_headroom_part: 10,

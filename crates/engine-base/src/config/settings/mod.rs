@@ -144,8 +144,16 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         duration(0, 365 * 24 * 3_600_000),
         "0ms",
         limits.group_expiry_ms: u64,
-        "A consumer group without members or commits for this long is deleted with its offsets; 0 disables expiry."
+        "A consumer group without members or commits for this long is deleted with its offsets; 0 leaves expiry to groups.expire_kafka."
     ),
+    RuntimeSetting {
+        name: "groups.expire_kafka",
+        kind: Plain::Choice(&["auto", "off", "on"]),
+        default: "auto",
+        help: "While groups.expire_after is 0, deletes a Kafka group after seven days without members or commits. auto is on, except in clusters created before 0.7.0.",
+        get: |node| optional_switch(node.limits.expires_kafka_groups),
+        set: |node, value| node.limits.expires_kafka_groups = unless_auto(value),
+    },
     number!(
         "limits.cursors_per_partition",
         // A replica that lags is given all cursors and producers of a partition in one frame.

@@ -1,7 +1,8 @@
-//! Deletes groups that have had neither a member nor a commit for `groups.expire_after`.
+//! Deletes groups that have had neither a member nor a commit for `groups.expire_after`, or Kafka groups after a week.
 //!
-//! Only the time that this leader has observed on its monotonic clock counts, so a leader change or a clock step can
-//! never make a group expire early.
+//! The time that this leader has observed on its monotonic clock always counts. A Kafka group's stored times count too,
+//! or weekly restarts would keep it forever. Even then this leader first waits for its consumers to return, since the
+//! whole cluster may have been down.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,6 +12,7 @@ use lockgate_wire::{LogIndex, MonoTime};
 
 use crate::group::Leader;
 use crate::group::state::{Action, GroupChange};
+use crate::group::usage::last_used_ms;
 
 /// Groups that one round checks, and the deletions in flight at which a sweep pauses.
 const STEP_GROUPS: usize = 256;
@@ -19,6 +21,11 @@ const STEP_MS: u64 = 10;
 /// The pause between sweeps is a tenth of the expiry time, within these bounds.
 const MIN_PAUSE_MS: u64 = 100;
 const MAX_PAUSE_MS: u64 = 60_000;
+
+/// Kafka's default of `offsets.retention.minutes`.
+const KAFKA_AFTER_MS: u64 = 7 * 24 * 3_600_000;
+/// How long a leader observes a group before its stored times count.
+const OBSERVED_MS: u64 = 3_600_000;
 
 #[derive(Default)]
 pub(super) struct Expiry {
@@ -47,7 +54,7 @@ impl Expiry {
         if let Some((_, idle_ms)) = own {
             let message = format!(
                 "consumer group {name} expired and its offsets were deleted: no member or commit for {} s \
-                 (groups.expire_after)",
+                 (groups.expire_after, groups.expire_kafka)",
                 idle_ms / 1_000
             );
             outbox.log(Level::Info, message);
@@ -59,7 +66,9 @@ impl Expiry {
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, is_stopping: bool, is_busy: impl Fn(&str) -> bool) -> bool {
         let now = cx.now();
         let groups = &cx.state.by_name;
-        let after_ms = cx.env.node.limits.group_expiry_ms;
+        let expires_all = cx.env.node.limits.group_expiry_ms > 0;
+        let for_kafka_ms = if cx.env.expires_kafka_groups() { KAFKA_AFTER_MS } else { 0 };
+        let after_ms = if expires_all { cx.env.node.limits.group_expiry_ms } else { for_kafka_ms };
         if after_ms == 0 || is_stopping || groups.is_empty() {
             self.idle_since.clear();
             self.next_step = None;
@@ -84,12 +93,16 @@ impl Expiry {
             Some((last, _)) => self.position.clone_from(last),
             None => self.next_step = Some(now.plus_ms((after_ms / 10).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS))),
         }
-        for (name, _) in step.into_iter().filter(|(_, group)| group.members.is_empty()) {
-            if is_busy(name) {
+        for (name, group) in step.into_iter().filter(|(_, group)| group.members.is_empty()) {
+            if !(expires_all || group.usage.is_kafka) || is_busy(name) {
                 self.reset(name);
                 continue;
             }
-            let idle_ms = now.ms_since(*self.idle_since.entry(name.clone()).or_insert(now));
+            let mut idle_ms = now.ms_since(*self.idle_since.entry(name.clone()).or_insert(now));
+            if group.usage.is_kafka && idle_ms >= OBSERVED_MS {
+                let stored_ms = cx.time.min(cx.env.agreed_wall().0).saturating_sub(last_used_ms(group));
+                idle_ms = idle_ms.max(u64::try_from(stored_ms).unwrap_or(0));
+            }
             if idle_ms < after_ms {
                 continue;
             }

@@ -247,6 +247,7 @@ impl Roster {
         let committed = cx.state.get(&self.name).into_iter().flat_map(|group| group.committed_topics());
         let mut change = Membership {
             generation: self.generation,
+            time_ms: crate::group::usage::change_time(cx),
             deleted_topics: committed.filter(|topic| view.deleted_topics().contains(*topic)).collect(),
             ..Membership::default()
         };

@@ -16,6 +16,7 @@ mod queries;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use lockgate_catalog::features::LEVEL_1;
 use lockgate_engine_base::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use lockgate_engine_base::api::output::Level;
 use lockgate_engine_base::api::{Departures, GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
@@ -177,12 +178,13 @@ impl Coordinator {
                 Action::Rewind(rewind)
             }
             GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
-            GroupOp::Commit { member, instance, epoch, mut offsets, producer } => {
+            GroupOp::Commit { member, instance, epoch, mut offsets, producer, is_kafka } => {
                 if let Some(Protocol::Classic(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
                     roster.check_commit(cx, &member, epoch)?;
                 }
                 offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
-                Action::Commit(Commit { member, instance, epoch, offsets, producer })
+                let is_kafka = is_kafka && member.is_empty() && cx.env.has_features(LEVEL_1);
+                Action::Commit(Commit { member, instance, epoch, offsets, producer, is_kafka })
             }
             GroupOp::Delete => {
                 self.preview(groups, &name).map_or(Ok(()), |group| group.check_empty(&name))?;

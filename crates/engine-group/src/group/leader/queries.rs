@@ -136,6 +136,7 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
         topics,
         assignor: assignor as i32,
         awaits_assignment: false,
+        last_used_ms: if group.members.is_empty() { crate::group::usage::last_used_ms(group) } else { 0 },
     }
 }
 

@@ -122,6 +122,33 @@ fn a_new_coordinator_waits_for_the_whole_expiry_time() {
     }
 }
 
+/// Whether a group exists after the broker has been down for eight days, and then up for 50 and for 65 minutes.
+fn exists_after_eight_days(is_kafka: bool, setting: &str, prepare: impl FnOnce(&mut Group)) -> [bool; 2] {
+    let mut g = Group::new(Layout::Standalone, 1);
+    let set = pairs(&[("groups.expire_kafka", setting)]);
+    let _: proto::ChangeSettingsOk = g.brokers.manage(&proto::ChangeSettings { set, if_version: None }).unwrap();
+    let request = proto::CommitOffsets { is_kafka, ..g.commit_request(&Member::default(), &[(0, 1)]) };
+    let _: proto::CommitOffsetsOk = g.call(&request).unwrap();
+    prepare(&mut g);
+    g.brokers.restart_gracefully();
+    g.brokers.kill(0);
+    g.brokers.cluster.now.wall.0 += 8 * 24 * 3_600_000;
+    g.brokers.start(0);
+    [50, 15].map(|minutes| g.exists_after(minutes * 60_000))
+}
+
+#[test]
+fn by_default_only_a_kafka_group_expires_and_its_age_outlasts_a_restart() {
+    assert_eq!(exists_after_eight_days(true, "auto", |_| {}), [true, false]);
+    assert_eq!(exists_after_eight_days(true, "off", |_| {}), [true, true]);
+    assert_eq!(exists_after_eight_days(false, "auto", |_| {}), [true, true]);
+    let use_natively = |g: &mut Group| {
+        let member = g.join("a");
+        g.leave(&member);
+    };
+    assert_eq!(exists_after_eight_days(true, "auto", use_natively), [true, true]);
+}
+
 #[test]
 fn more_groups_expire_than_one_round_checks() {
     let mut g = Group::abandoned(Layout::Standalone, "5s");

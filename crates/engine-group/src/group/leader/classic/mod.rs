@@ -397,6 +397,7 @@ impl ClassicRoster {
             changed: self.assigned.clone(),
             is_consumer: false,
             empty_until_ms: retention_end(cx),
+            time_ms: crate::group::usage::change_time(cx),
             removed: members.filter(|id| !self.seats.contains_key(*id)).cloned().collect(),
             deleted_topics: stored
                 .into_iter()

@@ -252,6 +252,7 @@ impl ConsumerRoster {
             }
         }
         change.empty_until_ms = retention_end(cx);
+        change.time_ms = crate::group::usage::change_time(cx);
         change.is_consumer = cx.env.has_features(SHARE_GROUPS);
         let generation = self.next_generation();
         let action = Some(Action::Membership(Membership { generation, ..change }));
