@@ -1,5 +1,6 @@
 //! `lockgate group`: administration of consumer groups.
 
+mod prune;
 mod view;
 
 use clap::{Args, Subcommand};
@@ -32,6 +33,8 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         if_exists: bool,
     },
+    /// Delete all groups without members that are old or match a pattern, and their offsets
+    Prune(prune::PruneArgs),
 }
 
 #[derive(Debug, Args)]
@@ -68,6 +71,7 @@ pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
             let group = groups.describe(group.group(&client, None).await?).await?;
             output::print(global, || view::description_text(&group), || view::description_json(&group))
         }
+        GroupCommand::Prune(args) => prune::run(args, &client, global).await,
         GroupCommand::Reset(args) => reset(args, &client, global).await,
         GroupCommand::Delete { group, if_exists } => {
             let delete = async {

@@ -36,6 +36,24 @@ fn list_and_describe_show_members_offsets_and_lag() {
 }
 
 #[test]
+fn prune_deletes_the_empty_groups_that_are_old_and_match() {
+    let fixture = Fixture::new(2);
+    fixture.produce("t", 0..5);
+    for group in ["job-1", "job-2", "billing"] {
+        fixture.run(&format!("group reset {group} --topic t --to earliest"));
+    }
+    let _member = fixture.member("member", "");
+    fixture.wait_for_commits();
+    let pruned = |options: &str| fixture.json(&format!("group prune {options}"))["groups"].clone();
+    let jobs = json!(["default/default/job-1", "default/default/job-2"]);
+    assert_eq!(pruned("--idle-for 1h --match job-*"), json!([]));
+    assert_eq!(pruned("--match job-* --dry-run"), jobs);
+    assert_eq!(pruned("--match job-*"), jobs);
+    assert_eq!(pruned("--idle-for 1ms"), json!(["default/default/billing"]));
+    assert_eq!(fixture.json("group list").as_array().unwrap().len(), 1, "the group with a member stays");
+}
+
+#[test]
 fn reset_and_delete_are_rejected_while_the_group_has_members() {
     let fixture = Fixture::new(2);
     fixture.produce("t", 0..20);
