@@ -14,38 +14,83 @@ use lockgate_wire::{MonoTime, Op, TopicId, proto};
 
 use super::state::Session;
 
+/// A Kafka connection's commit without a membership is routine if it follows another this closely.
+const ROUTINE_COMMIT_MS: u64 = 60_000;
+/// Even routine commits are logged this often.
+const ROUTINE_LOG_EVERY_MS: u64 = 3_600_000;
+
+/// A Kafka connection whose commit without a membership has been logged.
+struct Committer {
+    group: String,
+    logged: MonoTime,
+    last: MonoTime,
+}
+
+/// A change in flight.
+struct Pending {
+    request_id: u64,
+    line: String,
+    /// Counts once the line is written.
+    committer: Option<Committer>,
+}
+
 #[derive(Default)]
 pub(crate) struct Audit {
     /// The lines of changes in flight, by session and operation. They outlive the session, as the change may.
-    pending: BTreeMap<(SessionKey, u16), VecDeque<(u64, String)>>,
+    pending: BTreeMap<(SessionKey, u16), VecDeque<Pending>>,
+    committers: BTreeMap<SessionKey, Committer>,
     next_failed_login: MonoTime,
     unlogged_failed_logins: u64,
 }
 
 impl Audit {
     /// Notes an admitted change. A forwarded one is logged by its gateway.
-    pub(super) fn requested(&mut self, view: &ClusterView, session: &Session, origin: Origin, request: &Request) {
-        if origin.key().is_forwarded() {
+    pub(super) fn requested(&mut self, env: &Env, session: &Session, origin: Origin, request: &Request) {
+        let now = env.now.mono;
+        let group = match request {
+            Request::CommitOffsets(body) if body.is_kafka => Some(&body.group),
+            _ => None,
+        };
+        if origin.key().is_forwarded() || group.is_some_and(|group| self.is_routine_commit(now, origin.key(), group)) {
             return;
         }
+        let committer = group.map(|group| Committer { group: group.clone(), logged: now, last: now });
         let name = || Op::from_number(origin.op).map_or("unknown", Op::name).to_owned();
-        let change = describe(view, request).unwrap_or_else(name);
+        let change = describe(&env.view, request).unwrap_or_else(name);
         let author = session.identity.principal().map_or("an anonymous client".to_owned(), ToString::to_string);
         let line = format!("{change}, by {author} from {}", session.client.address);
-        self.pending.entry((origin.key(), origin.op)).or_default().push_back((origin.request_id, line));
+        let pending = Pending { request_id: origin.request_id, line, committer };
+        self.pending.entry((origin.key(), origin.op)).or_default().push_back(pending);
+    }
+
+    /// In Kafka's protocol, a reset looks like the commit of a consumer that assigns its own partitions. Only such a
+    /// consumer keeps repeating it.
+    fn is_routine_commit(&mut self, now: MonoTime, key: SessionKey, group: &str) -> bool {
+        let is_current = |known: &Committer| {
+            now.ms_since(known.last) < ROUTINE_COMMIT_MS && now.ms_since(known.logged) < ROUTINE_LOG_EVERY_MS
+        };
+        if let Some(known) = self.committers.get_mut(&key).filter(|known| known.group == group && is_current(known)) {
+            known.last = now;
+            return true;
+        }
+        self.committers.retain(|_, known| is_current(known));
+        false
     }
 
     /// Logs a change unless it was rejected.
     pub(super) fn completed(&mut self, outbox: &mut Outbox, origin: Origin, outcome: Option<&Outcome>) {
         let key = (origin.key(), origin.op);
         let Some(lines) = self.pending.get_mut(&key) else { return };
-        let at = lines.iter().position(|(request_id, _)| *request_id == origin.request_id);
-        let Some((_, line)) = at.and_then(|at| lines.remove(at)) else { return };
+        let at = lines.iter().position(|pending| pending.request_id == origin.request_id);
+        let Some(Pending { line, committer, .. }) = at.and_then(|at| lines.remove(at)) else { return };
         if lines.is_empty() {
             self.pending.remove(&key);
         }
         match outcome {
-            Some(Ok(_)) => outbox.log(Level::Info, format!("audit: {line}")),
+            Some(Ok(_)) => {
+                outbox.log(Level::Info, format!("audit: {line}"));
+                self.committers.extend(committer.map(|committer| (origin.key(), committer)));
+            }
             Some(Err(error)) if error.advice() != Advice::Unknown => {}
             _ => outbox.log(Level::Info, format!("audit: {line}; outcome unknown")),
         }
@@ -114,6 +159,9 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::Discard(body) => {
             let topic = &view.topic(TopicId(body.topic_id))?.name;
             format!("purge work group {} in partition {} of topic {topic}", shown(&body.group), body.partition)
+        }
+        Request::CommitOffsets(body) if body.is_kafka => {
+            format!("commit offsets of consumer group {} without being its member", shown(&body.group))
         }
         Request::CommitOffsets(body) => {
             format!("reset consumer group {}", shown(&body.group))

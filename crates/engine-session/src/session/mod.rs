@@ -300,12 +300,12 @@ impl Sessions {
 
     /// Arranges for an admitted request to be logged on completion, if it is an administrative change.
     #[inline]
-    pub fn audit(&mut self, view: &ClusterView, origin: Origin, request: &Request) {
+    pub fn audit(&mut self, env: &Env, origin: Origin, request: &Request) {
         if !origin.publish
             && Properties::of(request).is_audited
             && let Some(session) = self.attached.get(&origin.key())
         {
-            self.audit.requested(view, session, origin, request);
+            self.audit.requested(env, session, origin, request);
         }
     }
 

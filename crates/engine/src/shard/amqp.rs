@@ -29,7 +29,7 @@ pub(super) fn change(
         Err(_) => true,
     };
     if is_audited {
-        sessions.audit(&env.view, origin, request);
+        sessions.audit(env, origin, request);
     }
     Some(ControllerRequest::Amqp(change))
 }

@@ -205,7 +205,7 @@ impl Intake {
         let view = &*env.view;
         let key = origin.key();
         if !matches!(admitted, Admitted::Amqp(_)) {
-            sessions.audit(view, origin, request);
+            sessions.audit(env, origin, request);
         }
         match admitted {
             Admitted::Amqp(change) => {

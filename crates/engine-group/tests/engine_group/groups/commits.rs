@@ -98,3 +98,30 @@ fn a_negative_offset_needs_its_feature_and_clears_the_position() {
         assert_eq!(g.join("a").committed(), [position]);
     }
 }
+
+#[test]
+fn a_kafka_connection_that_keeps_committing_without_a_membership_is_audited_once() {
+    let mut g = Group::new(Layout::Standalone, 1);
+    let client = g.brokers.connect_to(0);
+    let mut lines_after = |pause_ms, is_kafka| {
+        g.brokers.advance(pause_ms);
+        let request = proto::CommitOffsets { is_kafka, ..g.commit_request(&Member::default(), &[(0, 1)]) };
+        let _: proto::CommitOffsetsOk = g.brokers.ask(&client, &request).unwrap();
+        let logs = &g.brokers.cluster.node(0).logs;
+        logs.iter().filter(|line| line.contains("audit: ") && line.contains(" consumer group ")).count()
+    };
+    assert_eq!([0, 50_000, 50_000, 70_000].map(|pause_ms| lines_after(pause_ms, true)), [1, 1, 1, 2]);
+    assert_eq!([0, 0].map(|pause_ms| lines_after(pause_ms, false)), [3, 4], "every native reset is audited");
+}
+
+#[test]
+fn a_reset_is_audited_although_its_first_attempt_was_refused() {
+    let mut g = Group::new(Layout::Standalone, 1);
+    let client = g.brokers.connect_to(0);
+    let member = g.join("a");
+    let request = proto::CommitOffsets { is_kafka: true, ..g.commit_request(&Member::default(), &[(0, 1)]) };
+    g.brokers.ask::<_, proto::CommitOffsetsOk>(&client, &request).unwrap_err();
+    g.leave(&member);
+    let _: proto::CommitOffsetsOk = g.brokers.ask(&client, &request).unwrap();
+    assert!(g.brokers.cluster.node(0).logs.iter().any(|line| line.contains("audit: commit offsets")));
+}
