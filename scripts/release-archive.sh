@@ -11,8 +11,7 @@ source scripts/lib.sh
 
 output=${output:-$(target_directory)/dist}
 if [[ -z $binary ]]; then
-    cargo build --release --locked
-    binary=$(target_directory)/release/lockgate
+    binary=$(scripts/build-dist)
 fi
 version=$("$binary" --version)
 version=${version%%+*}

@@ -27,17 +27,20 @@ require_programs python3:python3 cc:gcc,libc6-dev >&2
 version=$(python3 scripts/release-version.py)
 output=${output:-$(target_directory)/dist}
 if [[ -z $artifacts ]]; then
-    cargo build --release --locked -p lockgate -p lockgate-python -p lockgate-node
+    binary=$(scripts/build-dist)
+    cargo build --release --locked -p lockgate-python -p lockgate-node
     artifacts=$(target_directory)/release
+else
+    binary=$artifacts/lockgate
 fi
-expect_version lockgate "$("$artifacts/lockgate" --version | sed 's/^lockgate //; s/+.*//')"
+expect_version lockgate "$("$binary" --version | sed 's/^lockgate //; s/+.*//')"
 
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
 assemble_clients "$artifacts" "$staging" >&2
 expect_version liblockgate_python.so "$(PYTHONPATH=$staging python3 -c 'import lockgate; print(lockgate.__version__)')"
 
-LOCKGATE_BINARY=$artifacts/lockgate scripts/release-archive.sh "$output"
+LOCKGATE_BINARY=$binary scripts/release-archive.sh "$output"
 wheel=$(python3 scripts/release-wheel.py "$staging/lockgate" "$version" "$output")
 cp LICENSE "$staging/node_modules/lockgate"
 tarball=$(cd "$staging/node_modules/lockgate" && npm pack --ignore-scripts --loglevel=error --pack-destination "$output")

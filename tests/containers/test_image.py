@@ -1,10 +1,13 @@
 """A standalone broker, built and started with the manual's commands."""
 
+import shutil
+
 import pytest
 
 from rig.client import Client
 from rig.container import Container
-from rig.tools import manual
+from rig.images import IMAGE
+from rig.tools import ROOT, manual
 
 
 @pytest.fixture(scope="module")
@@ -31,3 +34,11 @@ def test_a_new_container_continues_from_the_volume(engine, broker, command, exit
         assert engine.docker("wait", broker.name) == exit_code
         engine.docker("rm", broker.name)
         engine.shell(manual("One container"))
+
+
+def test_the_release_script_builds_an_image_around_a_binary(engine):
+    shutil.copytree(ROOT / "scripts", engine.work / "scripts")
+    assert engine.shell(f"LOCKGATE_BINARY={engine.programs}/lockgate scripts/release-image.sh") == IMAGE
+    checksum = engine.docker("run", "--rm", "--entrypoint", "sha256sum", IMAGE, "/usr/local/bin/lockgate")
+    assert checksum.split()[0] == engine.run("sha256sum", engine.programs / "lockgate").split()[0]
+    assert engine.docker("run", "--rm", "--entrypoint", "id", IMAGE, "-u") == "10001"
