@@ -220,8 +220,11 @@ impl Env {
         )
     }
 
+    /// An explicit `groups.expire_after = 0` has always meant that no group expires.
     pub fn expires_kafka_groups(&self) -> bool {
-        self.node.limits.expires_kafka_groups.unwrap_or(self.view.defaults_version >= GROUP_EXPIRY_DEFAULTS)
+        const NAME: &str = "groups.expire_after";
+        let is_set = self.node.origins.contains_key(NAME) || self.view.settings.values.contains_key(NAME);
+        self.node.limits.expires_kafka_groups.unwrap_or(self.view.defaults_version >= GROUP_EXPIRY_DEFAULTS && !is_set)
     }
 
     /// Whether another node has this one's region and zone.

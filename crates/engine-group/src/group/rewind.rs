@@ -20,12 +20,15 @@ pub struct Rewind {
     /// Later commits stay.
     #[prost(int64, optional, tag = "4")]
     committed_before_ms: Option<i64>,
+    /// When its members leave, as in [`Membership`].
+    #[prost(int64, tag = "5")]
+    pub(super) time_ms: i64,
 }
 
 impl From<&RewindOffsets> for Rewind {
     fn from(request: &RewindOffsets) -> Self {
         let RewindOffsets { lost_topic_id, lost_partition, offset, committed_before_ms, .. } = *request;
-        Self { topic: lost_topic_id, partition: lost_partition, offset, committed_before_ms }
+        Self { topic: lost_topic_id, partition: lost_partition, offset, committed_before_ms, time_ms: 0 }
     }
 }
 
@@ -60,7 +63,16 @@ impl Rewind {
         readers.map(|(name, group)| {
             let generation = group.generation + 1;
             let removed = group.members.keys().cloned().collect();
-            (name.clone(), Membership { generation, removed, is_consumer: group.was_consumer, ..Membership::default() })
+            (
+                name.clone(),
+                Membership {
+                    generation,
+                    removed,
+                    is_consumer: group.was_consumer,
+                    time_ms: self.time_ms,
+                    ..Membership::default()
+                },
+            )
         })
     }
 

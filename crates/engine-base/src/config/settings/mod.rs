@@ -150,7 +150,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         name: "groups.expire_kafka",
         kind: Plain::Choice(&["auto", "off", "on"]),
         default: "auto",
-        help: "While groups.expire_after is 0, deletes a Kafka group after seven days without members or commits. auto is on, except in clusters created before 0.7.0.",
+        help: "While groups.expire_after is 0, deletes a Kafka group after seven days without members or commits. auto is on, except in clusters created before 0.7.0 and where groups.expire_after is set.",
         get: |node| optional_switch(node.limits.expires_kafka_groups),
         set: |node, value| node.limits.expires_kafka_groups = unless_auto(value),
     },

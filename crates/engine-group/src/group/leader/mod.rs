@@ -78,7 +78,8 @@ impl Coordinator {
         let name = request.group;
         let view = cx.env.view.clone();
         let groups = cx.state;
-        let access = Access { view: &view, principal: request.principal.as_deref() };
+        let knows_leaves = cx.env.has_features(LEVEL_1);
+        let access = Access { view: &view, principal: request.principal.as_deref(), knows_leaves };
         // Otherwise a stranger could add a topic to the group, and so lock its owners out.
         let needs_topics = match &request.op {
             GroupOp::Heartbeat(heartbeat) => heartbeat.epoch == 0,
@@ -167,7 +168,8 @@ impl Coordinator {
                 return Ok(());
             }
             GroupOp::Rewind(request) => {
-                let rewind = Rewind::from(&request);
+                let mut rewind = Rewind::from(&request);
+                rewind.time_ms = super::usage::change_time(cx);
                 for (group, _) in rewind.committed(groups).take(NAMED_MAX) {
                     let id = rewind.id();
                     let offset = rewind.offset;

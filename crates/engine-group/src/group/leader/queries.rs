@@ -21,6 +21,8 @@ const DESCRIBED_METADATA_BYTES: usize = 1 << 20;
 pub(super) struct Access<'a> {
     pub(super) view: &'a ClusterView,
     pub(super) principal: Option<&'a Principal>,
+    /// Whether the time of a member's leave is stored.
+    pub(super) knows_leaves: bool,
 }
 
 impl Access<'_> {
@@ -109,7 +111,7 @@ pub(super) fn with_selected_protocol(member: &proto::ClassicMember) -> proto::Cl
     proto::ClassicMember { protocols, metadata, ..member.clone() }
 }
 
-fn summary(name: &str, group: &Group) -> proto::GroupSummary {
+fn summary(access: &Access<'_>, name: &str, group: &Group) -> proto::GroupSummary {
     let is_revoking = group.members.values().any(|member| member.owned.iter().any(|owned| owned.is_revoked));
     let state = match group.members.len() {
         0 => GroupState::Empty,
@@ -136,7 +138,11 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
         topics,
         assignor: assignor as i32,
         awaits_assignment: false,
-        last_used_ms: if group.members.is_empty() { crate::group::usage::last_used_ms(group) } else { 0 },
+        last_used_ms: if group.members.is_empty() && access.knows_leaves {
+            crate::group::usage::last_used_ms(group)
+        } else {
+            0
+        },
     }
 }
 
@@ -157,13 +163,13 @@ pub(super) fn list(
             && access.may_list(name, || record.topics.iter().copied().collect())
     });
     for (name, record) in emptied.take(limit + 1) {
-        found.insert(name.clone(), summary(name, &as_group(record)));
+        found.insert(name.clone(), summary(access, name, &as_group(record)));
     }
     for (name, group) in groups.by_name.after(after).filter(|(name, group)| is_visible(name, group)).take(limit + 1) {
-        found.insert(name.clone(), summary(name, group));
+        found.insert(name.clone(), summary(access, name, group));
     }
     for (name, group) in previews.filter(|(name, group)| is_visible(name, group)).take(limit + 1) {
-        found.insert(name.clone(), summary(&name, &group));
+        found.insert(name.clone(), summary(access, &name, &group));
     }
     let more = found.len() > limit;
     proto::ListGroupsOk { groups: found.into_values().take(limit).collect(), more }
@@ -226,7 +232,7 @@ pub(super) fn describe(
     let (internal_offsets, offsets): (_, Vec<_>) = offsets.partition(|offset| Some(offset.topic_id) == internal);
     let (offsets, negative_offsets) = offsets.into_iter().partition(|offset| offset.negative == 0);
     Ok(proto::DescribeGroupOk {
-        summary: Some(summary(name, group)),
+        summary: Some(summary(access, name, group)),
         members: group.members.iter().map(|(id, one)| member((id, one))).collect(),
         offsets,
         negative_offsets,

@@ -142,6 +142,7 @@ fn by_default_only_a_kafka_group_expires_and_its_age_outlasts_a_restart() {
     assert_eq!(exists_after_eight_days(true, "auto", |_| {}), [true, false]);
     assert_eq!(exists_after_eight_days(true, "off", |_| {}), [true, true]);
     assert_eq!(exists_after_eight_days(false, "auto", |_| {}), [true, true]);
+    assert_eq!(exists_after_eight_days(true, "auto", |g| g.expire_after("0ms")), [true, true]);
     let use_natively = |g: &mut Group| {
         let member = g.join("a");
         g.leave(&member);
