@@ -26,6 +26,9 @@ pub const RECENT_RECORD_DEFAULTS: u32 = 4;
 /// Empty Kafka groups expire after a week.
 pub const GROUP_EXPIRY_DEFAULTS: u32 = 4;
 
+/// A broker takes only as many replicas as it has memory for.
+pub const REPLICA_MEMORY_DEFAULTS: u32 = 4;
+
 /// The version of a cluster that this build creates. Releases before 0.4.0 created version 0, 0.4.0 version 1, 0.5.0
 /// version 2, and 0.6.0 version 3. A changed default needs a new version.
 pub const DEFAULTS_VERSION: u32 = RECENT_RECORD_DEFAULTS;

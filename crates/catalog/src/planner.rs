@@ -52,6 +52,8 @@ pub struct Observations {
     pub impaired: BTreeMap<NodeId, String>,
     /// Nodes that have been down for so long that their replicas are rebuilt elsewhere.
     pub expired: BTreeSet<NodeId>,
+    /// How many replicas each node has memory for. A node that holds more keeps them.
+    pub capacities: BTreeMap<NodeId, usize>,
     /// Sizes, traffic and disk space.
     pub usage: Arc<Usage>,
     /// [`Plan::has_uneven_sizes`] has lasted long enough to act on it.
@@ -129,6 +131,8 @@ pub fn ineligibility(view: &ClusterView, observations: &Observations, node: Node
     let Some(known) = view.nodes.get(&node) else { return vec!["it is not a member of the cluster".into()] };
     let max = nodes::max_replicas(known);
     let is_full = (holds >= max).then(|| format!("it holds {holds} replicas, and node.max_replicas is {max}"));
+    let capacity = observations.capacities.get(&node).filter(|capacity| holds >= **capacity);
+    let is_full = is_full.or(capacity.map(|capacity| format!("its memory allows only {capacity} replicas")));
     let impaired = observations.impaired.get(&node).cloned();
     nodes::obstacles(known).map(String::from).chain(impaired).chain(is_full).collect()
 }

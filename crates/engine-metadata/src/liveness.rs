@@ -142,9 +142,6 @@ impl Liveness {
                 }
                 None => "the catalog leader is waiting for its first heartbeat".to_owned(),
                 Some((_, last)) if !last.impairment.is_empty() => last.impairment.clone(),
-                Some((_, last)) if (1..=view.load(*node).held as u64).contains(&last.replica_capacity) => {
-                    format!("its memory allows only {} replicas", last.replica_capacity)
-                }
                 _ if 2 * cut_off > others => format!("{cut_off} of {others} other running nodes cannot reach it"),
                 _ => return None,
             };
@@ -160,7 +157,14 @@ impl Liveness {
         };
         let expired: BTreeSet<NodeId> =
             view.nodes.iter().filter(|(node, known)| is_expired(**node, known)).map(|(node, _)| *node).collect();
-        Observations { impaired: running.filter_map(impairment).collect(), expired, ..Observations::default() }
+        let capacities = self.replica_capacities().filter(|_| env.limits_replicas());
+        let capacities = capacities.map(|(node, capacity)| (node, capacity as usize)).collect();
+        Observations {
+            impaired: running.filter_map(impairment).collect(),
+            expired,
+            capacities,
+            ..Observations::default()
+        }
     }
 
     pub(super) fn leaderless(&self, now: MonoTime, view: &ClusterView) -> Leaderless {

@@ -99,6 +99,7 @@ impl Nodes {
             } else {
                 (!known.is_lasting_broker()).then_some(MoveReason::NodeRemoval)
             };
+            let capacity = observations.capacities.get(&id).map_or(usize::MAX, |max| view.load(id).held.max(*max));
             all.push(Node {
                 id,
                 zone: if has_zone { *zones.entry(&known.zone).or_insert(at) } else { at },
@@ -106,7 +107,7 @@ impl Nodes {
                 is_running: known.is_running(),
                 is_serving: obstacles(known).next().is_none() && !observations.impaired.contains_key(&id),
                 eviction,
-                max_replicas: max_replicas(known),
+                max_replicas: max_replicas(known).min(capacity),
                 load: view.load(id),
                 moves: 0,
                 stuck: 0,

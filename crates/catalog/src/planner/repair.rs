@@ -307,7 +307,9 @@ fn no_target(draft: &Draft, partition: usize, from: Option<usize>) -> String {
             state.size_bytes
         )
     } else if candidates.next().is_some() {
-        format!("{need}, but every node that could take one has reached node.max_replicas; raise it or add a node")
+        format!(
+            "{need}, but every node that could take one has reached node.max_replicas or what its memory allows; raise that or add a node"
+        )
     } else if let Some(selector) = &state.config.require {
         format!("{need}, but no other eligible node matches require = {selector}; add one, or change the setting")
     } else {

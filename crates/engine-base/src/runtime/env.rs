@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::defaults::{FOLLOWER_READ_DEFAULTS, GROUP_EXPIRY_DEFAULTS, RECENT_RECORD_DEFAULTS};
+use lockgate_catalog::defaults::{
+    FOLLOWER_READ_DEFAULTS, GROUP_EXPIRY_DEFAULTS, RECENT_RECORD_DEFAULTS, REPLICA_MEMORY_DEFAULTS,
+};
 use lockgate_catalog::features::{FOLLOWER_READS, LASTING_FAULTS, LEVEL_1, MEMBERSHIP};
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
@@ -225,6 +227,11 @@ impl Env {
         const NAME: &str = "groups.expire_after";
         let is_set = self.node.origins.contains_key(NAME) || self.view.settings.values.contains_key(NAME);
         self.node.limits.expires_kafka_groups.unwrap_or(self.view.defaults_version >= GROUP_EXPIRY_DEFAULTS && !is_set)
+    }
+
+    /// Whether the nodes' memory limits the number of their replicas.
+    pub fn limits_replicas(&self) -> bool {
+        self.node.limits.replicas_by_memory.unwrap_or(self.view.defaults_version >= REPLICA_MEMORY_DEFAULTS)
     }
 
     /// Whether another node has this one's region and zone.

@@ -23,6 +23,7 @@ pub(crate) struct Capacity {
 impl Capacity {
     fn of(&self, env: &Env, node: NodeId) -> u64 {
         match node == env.node.node {
+            _ if !env.limits_replicas() => u64::MAX,
             true => env.node.limits.cache_memory.replica_capacity(),
             false => self.reported.get(&node).copied().unwrap_or(u64::MAX),
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_engine::MemoryBudget;
-use lockgate_engine_testkit::{Brokers, FaultyDisk, Layout, Node, config};
+use lockgate_engine_testkit::{Brokers, FaultyDisk, Layout, Node, config, pairs};
 use lockgate_wire::{ErrorKind, proto};
 
 /// It allows 655 replicas.
@@ -29,6 +29,10 @@ fn topics_that_do_not_fit_together_are_refused_even_while_the_first_is_in_flight
     assert_eq!(again.kind, ErrorKind::TopicExists);
     let _: proto::DeleteTopicOk = node.ask(client, &proto::DeleteTopic { name: "first".into() });
     let _: proto::CreateTopicOk = node.ask(client, &create("second", 400));
+
+    let set = pairs(&[("limits.replicas_by_memory", "off")]);
+    let _: proto::ChangeSettingsOk = node.ask(client, &proto::ChangeSettings { set, if_version: None });
+    let _: proto::CreateTopicOk = node.ask(client, &create("third", 400));
 }
 
 #[test]

@@ -30,5 +30,7 @@ pub(crate) fn measure(env: &Env, limits: &mut LimitUse) {
     for (name, what, used, max) in all {
         limits.add(Limit { name, what, remedy: "delete unused ones" }, used, max);
     }
-    limits.add(REPLICAS, view.load(env.node.node).held, env.node.limits.cache_memory.replica_capacity() as usize);
+    if env.limits_replicas() {
+        limits.add(REPLICAS, view.load(env.node.node).held, env.node.limits.cache_memory.replica_capacity() as usize);
+    }
 }

@@ -433,28 +433,20 @@ impl Config {
                 producers_per_partition: values.number("limits.producers_per_partition") as u32,
                 transaction_timeout_ms: values.number("limits.transaction_timeout"),
                 tail_bytes_per_shard: values.number("limits.tail_bytes_per_shard"),
-                recent_records: match values.word("limits.recent_records") {
-                    "auto" => None,
-                    word => Some(word == "on"),
-                },
+                recent_records: values.unless_auto("limits.recent_records"),
+                replicas_by_memory: values.unless_auto("limits.replicas_by_memory"),
                 hello_timeout_ms: values.number("sessions.hello_timeout"),
                 heartbeat_ms: values.number("sessions.heartbeat") as u32,
                 reconnect_grace_ms: values.number("sessions.reconnect_grace"),
                 group_expiry_ms: values.number("groups.expire_after"),
-                expires_kafka_groups: match values.word("groups.expire_kafka") {
-                    "auto" => None,
-                    word => Some(word == "on"),
-                },
+                expires_kafka_groups: values.unless_auto("groups.expire_kafka"),
                 send_stall_ms: values.number("sessions.send_stall_timeout"),
                 drain_ms: drain_timeout_ms,
                 // Leaves space in the frame for the timestamps of ten thousand small batches.
                 delivery_bytes: Limits::default().delivery_bytes.min(frame_bytes / 2),
                 routing: RoutingLimits {
                     force_gateway: values.word("broker.force_gateway") == "on",
-                    follower_reads: match values.word("routing.follower_reads") {
-                        "auto" => None,
-                        word => Some(word == "on"),
-                    },
+                    follower_reads: values.unless_auto("routing.follower_reads"),
                     max_upstream_sessions: values.number("routing.max_upstream_sessions") as u32,
                     max_upstream_sessions_per_owner: values.number("routing.max_upstream_sessions_per_owner") as u32,
                     max_inflight_forward_bytes: values.number("routing.max_inflight_forward_bytes"),

@@ -470,6 +470,7 @@ pub const SETTINGS: &[Setting] = &[
         "Memory per shard for caching the tails of partition logs, which serves tailing readers.",
     ),
     runtime("limits.recent_records"),
+    runtime("limits.replicas_by_memory"),
     runtime("cache.max_memory_bytes"),
     runtime("cache.script_timeout"),
     runtime("disk.min_free_bytes"),

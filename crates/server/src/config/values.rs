@@ -145,6 +145,10 @@ impl Values {
     pub(super) fn tls_file(&self, setting: &'static str) -> Option<TlsFile> {
         self.file(setting).map(|path| TlsFile { setting, path: path.clone() })
     }
+    /// A choice of auto, off and on.
+    pub(crate) fn unless_auto(&self, name: &'static str) -> Option<bool> {
+        Some(self.word(name)).filter(|word| *word != "auto").map(|word| word == "on")
+    }
     pub(crate) fn word(&self, name: &'static str) -> &'static str {
         match self.get(name) {
             Value::Choice(word) => word,

@@ -108,6 +108,17 @@ fn a_pause_holds_moves_back_but_not_preferences() {
 }
 
 #[test]
+fn a_node_without_memory_for_more_replicas_gives_some_away_and_takes_none() {
+    let mut cluster = Cluster::of(3);
+    cluster.create_on("t", &[&[1][..]; 24]);
+    cluster.observations.capacities.extend([(NodeId(1), 20), (NodeId(2), 2)]);
+    cluster.settle();
+    assert_eq!(cluster.replicas(), [11, 2, 11]);
+    let reasons = ineligibility(&cluster.view(), &cluster.observations, NodeId(2), 2);
+    assert_eq!(reasons, ["its memory allows only 2 replicas"]);
+}
+
+#[test]
 fn a_node_that_is_out_for_a_while_keeps_its_replicas_and_gets_none() {
     type Outage = fn(&mut Cluster);
     let outages: [(Outage, &str); 5] = [

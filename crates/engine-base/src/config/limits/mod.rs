@@ -46,6 +46,8 @@ pub struct Limits {
     pub group_expiry_ms: u64,
     /// Whether Kafka groups expire after a week while that is 0. `None`: the cluster's defaults decide.
     pub expires_kafka_groups: Option<bool>,
+    /// Whether the nodes' memory limits the number of their replicas. `None`: the cluster's defaults decide.
+    pub replicas_by_memory: Option<bool>,
     /// Cursors of a partition. A commit under a new name is refused with `limit_reached`.
     pub cursors_per_partition: u32,
     /// Idempotent producers that a partition remembers. If none can be evicted, a new one is rejected with `limit_reached`.
@@ -181,6 +183,7 @@ impl Default for Limits {
             send_stall_ms: 30_000,
             group_expiry_ms: 0,
             expires_kafka_groups: None,
+            replicas_by_memory: None,
             cursors_per_partition: 10_000,
             producers_per_partition: 10_000,
             producers_headroom_part: 10,

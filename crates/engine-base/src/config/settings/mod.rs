@@ -177,6 +177,14 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         get: |node| optional_switch(node.limits.recent_records),
         set: |node, value| node.limits.recent_records = unless_auto(value),
     },
+    RuntimeSetting {
+        name: "limits.replicas_by_memory",
+        kind: Plain::Choice(&["auto", "off", "on"]),
+        default: "auto",
+        help: "Refuses topics, partitions and queues whose replicas a broker has no memory for. auto is on, except in clusters created before 0.7.0.",
+        get: |node| optional_switch(node.limits.replicas_by_memory),
+        set: |node, value| node.limits.replicas_by_memory = unless_auto(value),
+    },
     number!(
         "limits.subscriptions_per_session",
         // The answer to a list of all of them fits a frame.
