@@ -205,8 +205,9 @@ fn an_operator_sees_who_is_away_what_lags_and_what_nobody_leads() {
     );
 
     brokers.push(away.start_again(&scratches[at]));
+    // The brokers' metrics are snapshots of different moments, so neither condition implies the other.
+    wait_until("the log is copied", || sum(&brokers, "lockgate_replicas_copied_bytes_total") > 4e6);
     wait_until("it has everything again", || sum(&brokers, "lockgate_replicas_in_sync") == 4.0);
-    assert!(sum(&brokers, "lockgate_replicas_copied_bytes_total") > 4e6);
     brokers.truncate(1);
     wait_until("nobody leads", || brokers[0].metric("lockgate_partitions_leaderless") == 1.0);
     wait_until("nor the catalog", || brokers[0].metric("lockgate_catalog_leaderless") == 1.0);
