@@ -142,6 +142,8 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
         published.engine.publish.requests = [requests, 0, 1];
         published.engine.journals.synced.writes = 1;
         Arc::make_mut(&mut published.engine.sample).resources.volume_bytes = 1;
+        let limit = lockgate_engine::Limit { name: "things", what: "things", remedy: "delete some" };
+        Arc::make_mut(&mut published.engine.sample).limits.add(limit, requests as usize, 10);
         published.engine.view_version = requests;
         shard.published.store(Arc::new(published));
         shard.synced_writes.record(Duration::from_micros(90));
@@ -156,8 +158,7 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
             metric.name.ends_with("certificate_expires_at_seconds") || metric.name == "lockgate_backup_age_seconds";
         assert_eq!(
             shown > 0,
-            !is_optional
-                && !matches!(metric.label, Some("topic" | "group,topic" | "owner" | "command,code" | "pool" | "limit")),
+            !is_optional && !matches!(metric.label, Some("topic" | "group,topic" | "owner" | "command,code" | "pool")),
             "{}",
             metric.name
         );
@@ -167,6 +168,7 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
         "lockgate_publish_requests_total{level=\"none\"} 2",
         "lockgate_shard_rounds_total 20",
         "lockgate_view_version 3",
+        "lockgate_limit_used_percent{limit=\"things\"} 40",
         "lockgate_journal_writes_total{journal=\"synced\"} 2",
         "lockgate_journal_writes_total{journal=\"buffered\"} 0",
         "lockgate_journal_write_seconds_count{journal=\"synced\"} 2",
