@@ -48,3 +48,10 @@ test("a Redis connection shows the name that its client sets later", async (t) =
   const address = await openClient(t, ["PING\r\n", "CLIENT SETNAME <b>billing\r\n"]);
   assert.deepEqual(await listed(t, address), { name: "<b>billing", protocol: "Redis" });
 });
+
+test("a narrow list keeps the rates", async (t) => {
+  const address = await openClient(t, ["PING\r\n", "GET absent\r\n"]);
+  const page = await fixture.open(t, "connections", { width: 390 });
+  const text = await page.getByRole("row").filter({ hasText: address }).innerText();
+  assert.match(text, /[\d.]+ requests\/s\s+In [\d.]+ \w+\/s\s+Out [\d.]+ \w+\/s/);
+});

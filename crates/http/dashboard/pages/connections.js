@@ -61,6 +61,15 @@ const rateColumn = (title, rate, format) => ({
   sort: ({ rates }) => rates[rate],
 });
 
+/** Replaces the rate columns on a narrow screen. @param {Row} one */
+const rateSummary = ({ rates }) =>
+  h(
+    "small.rates",
+    h("span", `${compact(rates.requests)} requests/s`),
+    h("span", `In ${byteRate(rates.in)}`),
+    h("span", `Out ${byteRate(rates.out)}`),
+  );
+
 /** @param {Api.Connection} one */
 const protocolOf = (one) => PROTOCOLS[one.protocol ?? ""] ?? NONE;
 
@@ -118,6 +127,7 @@ export function connectionsPage(scope) {
           h("strong", one.client_id || muted("unnamed")),
           h("small.muted.mono.description", one.address),
           h("div.narrow", route(one)),
+          h("div.narrow", rateSummary(one)),
         ],
         sort: (one) => one.client_id,
       },
