@@ -1,10 +1,13 @@
 // Turns the nodes' counters into rates and latency percentiles.
 
+import { readHistory } from "./activity.js";
 import { get } from "./api.js";
 import { sum } from "./format.js";
 
 const INTERVAL_MS = 2000;
 const HISTORY_MS = 300_000;
+/** The brokers' history is read again, because a hidden tab collects no samples. */
+const BACKFILL_MS = 30_000;
 
 /** @typedef {Record<Api.Counter, number>} Rates Per second. */
 /**
@@ -12,6 +15,7 @@ const HISTORY_MS = 300_000;
  *   p50?: number, p99?: number }} Sample
  */
 /** @typedef {{ samples: Sample[], now?: Sample, counters: Api.NodeTraffic[], unavailable_nodes: number[] }} Traffic */
+/** @typedef {{ time: number, isPartial: boolean, total: Api.Rates, periodMs?: number }} RateSample */
 
 /** @type {Api.Counter[]} */
 const COUNTERS = [
@@ -26,6 +30,9 @@ const COUNTERS = [
 
 /** The history outlives a page, so that the charts continue after a visit to another one. @type {Traffic} */
 let traffic = { samples: [], counters: [], unavailable_nodes: [] };
+
+/** How far the browser's clock is ahead of the brokers'. */
+let skewMs = 0;
 
 /** @param {(counter: Api.Counter) => number} rate */
 const rates = (rate) => /** @type {Rates} */ (Object.fromEntries(COUNTERS.map((name) => [name, rate(name)])));
@@ -89,9 +96,30 @@ export function pollTraffic(scope) {
   return scope.poll(INTERVAL_MS, async (signal) => {
     /** @type {Api.List<Api.NodeTraffic> & { unavailable_nodes: number[] }} */
     const { items, unavailable_nodes } = await get("traffic", signal);
+    if (items.length > 0) skewMs = Date.now() - items[0].time_ms;
     const sample = difference(traffic.counters, items, unavailable_nodes);
     const samples = traffic.samples.filter(({ time }) => time > Date.now() - HISTORY_MS);
     traffic = { samples: sample ? [...samples, sample] : samples, now: sample, counters: items, unavailable_nodes };
     return traffic;
   });
+}
+
+/**
+ * Polls the brokers' history of the cluster's rates.
+ * @param {import("./scope.js").Scope} scope
+ */
+export const pollBackfill = (scope) =>
+  scope.poll(BACKFILL_MS, async (signal) => (await readHistory({}, "recent", signal)).points);
+
+/**
+ * The browser's samples, and the brokers' for the times at which it collected none.
+ * @param {Sample[]} samples @param {import("./activity.js").Point[]} points @returns {RateSample[]}
+ */
+export function backfilled(samples, points) {
+  const periodMs = Math.min(...points.slice(1).map(({ time }, at) => time - points[at].time), HISTORY_MS);
+  const isCovered = (/** @type {number} */ time) => samples.some((own) => Math.abs(own.time - time) < INTERVAL_MS);
+  const missed = points
+    .map(({ time, isPartial, rates: total }) => ({ time: time + skewMs, isPartial, total, periodMs }))
+    .filter(({ time }) => time > Date.now() - HISTORY_MS && !isCovered(time));
+  return [...missed, ...samples].sort((a, b) => a.time - b.time);
 }

@@ -18,7 +18,7 @@ import {
   time,
 } from "../lib/format.js";
 import { href } from "../lib/route.js";
-import { pollTraffic } from "../lib/traffic.js";
+import { backfilled, pollBackfill, pollTraffic } from "../lib/traffic.js";
 import { gapNotice, historyView, rateCharts } from "../ui/activity.js";
 import { chart } from "../ui/chart.js";
 import { badge, card, empty, loaded, nameLink, notice, pageHeader, select, switcher, tiles } from "../ui/widgets.js";
@@ -145,6 +145,36 @@ function summary(cluster, traffic) {
   );
 }
 
+/** @param {Scope} scope @param {ReturnType<typeof pollTraffic>} traffic */
+function liveView(scope, traffic) {
+  const history = pollBackfill(scope);
+  const charts = rateCharts((/** @type {import("../lib/traffic.js").RateSample} */ sample) => sample.total);
+  const latency = chart(
+    "Publish latency",
+    [
+      ["p50", (sample) => sample.p50],
+      ["p99", (sample) => sample.p99],
+    ],
+    duration,
+  );
+  /** @param {import("../lib/traffic.js").Traffic} traffic */
+  const drawAll = ({ samples }) => {
+    const rates = backfilled(samples, history.data ?? []);
+    // A percentile of the responding nodes is not a lower bound.
+    const latencies = samples.map((sample) => ({ ...sample, isPartial: false }));
+    return h(
+      "div.columns.three",
+      charts.map((draw) => draw(rates)),
+      latency(latencies, "live only"),
+    );
+  };
+  return () => [
+    gapNotice(current(traffic)),
+    history.error && !traffic.error && notice("warn", "The brokers' history could not be loaded."),
+    loaded(traffic, drawAll),
+  ];
+}
+
 /** @param {Scope} scope */
 export function overviewPage(scope) {
   const traffic = pollTraffic(scope);
@@ -154,26 +184,6 @@ export function overviewPage(scope) {
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const activity = pollActivity(scope);
   const feed = followEvents(scope);
-  const charts = rateCharts((/** @type {import("../lib/traffic.js").Sample} */ sample) => sample.total);
-  const latency = chart(
-    "Publish latency",
-    [
-      ["p50", (sample) => sample.p50],
-      ["p99", (sample) => sample.p99],
-    ],
-    duration,
-  );
-  const live = () => [
-    gapNotice(current(traffic)),
-    loaded(traffic, ({ samples }) =>
-      h(
-        "div.columns.three",
-        charts.map((draw) => draw(samples)),
-        // A percentile of the responding nodes is not a lower bound.
-        latency(samples.map((sample) => ({ ...sample, isPartial: false }))),
-      ),
-    ),
-  ];
   const hourly = rateCharts((/** @type {import("../lib/activity.js").Point} */ point) => point.rates);
   const show = switcher(scope);
   let period = "live";
@@ -188,7 +198,9 @@ export function overviewPage(scope) {
         select("Period", PERIODS, period, (value) => (period = value)),
       ),
       summary(current(cluster), current(traffic)),
-      show(period, (inner) => (period === "live" ? live : historyView(inner, () => ({}), hourly, period))),
+      show(period, (inner) =>
+        period === "live" ? liveView(inner, traffic) : historyView(inner, () => ({}), hourly, period),
+      ),
       h(
         "div.columns",
         card("Needs attention", loaded({ ...health, data: current(health) }, problems)),

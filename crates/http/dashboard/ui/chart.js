@@ -6,7 +6,7 @@ import { atLeast, clock } from "../lib/format.js";
 /** @template Sample @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
 
 const MIN_SPAN_MS = 30_000;
-/** Samples are not connected if they are further apart than this, and than twice their shortest distance. */
+/** Samples are not connected if they are further apart than this, and than twice their period. */
 const GAP_MS = 16_000;
 
 /** The next round number of at least this value. @param {number} value @param {number} base 1000 or 1024. */
@@ -34,7 +34,7 @@ export function chart(title, series, format, base = 1000) {
     pointer = (event.clientX - left) / width;
   };
 
-  return (/** @type {Sample[]} */ samples) => {
+  return (/** @type {Sample[]} */ samples, note = "") => {
     const end = samples.at(-1)?.time ?? Date.now();
     const span = Math.max(MIN_SPAN_MS, end - (samples[0]?.time ?? end));
     const highest = Math.max(0, ...series.flatMap(([, value]) => samples.map((sample) => value(sample) ?? 0)));
@@ -49,7 +49,7 @@ export function chart(title, series, format, base = 1000) {
     return h(
       "section.card.chart",
       { "aria-label": title },
-      h("header", h("h2", title), h("span.muted", isPointing && clock(chosen.time))),
+      h("header", h("h2", title), h("span.muted", isPointing ? clock(chosen.time) : note)),
       h(
         "div.legend",
         series.map(([label, value], at) =>
@@ -81,21 +81,22 @@ export function chart(title, series, format, base = 1000) {
 }
 
 /**
- * The SVG paths of each unbroken run of values.
- * @template {{ time: number, isPartial?: boolean }} Sample
+ * The SVG paths of each unbroken run of values. A sample's period defaults to the shortest distance between two.
+ * @template {{ time: number, isPartial?: boolean, periodMs?: number }} Sample
  * @param {Sample[]} samples @param {Series<Sample>[1]} value @param {(sample: Sample) => number} x @param {number} top
  */
 function curves(samples, value, x, top) {
   /** @type {Sample[][]} */
   const runs = [];
-  const gapMs = Math.max(GAP_MS, 2 * Math.min(...samples.slice(1).map(({ time }, at) => time - samples[at].time)));
+  const shortestMs = Math.min(...samples.slice(1).map(({ time }, at) => time - samples[at].time));
+  const gapAfter = (/** @type {Sample} */ { periodMs = shortestMs }) => Math.max(GAP_MS, 2 * periodMs);
   const isKnown = (/** @type {Sample} */ sample) =>
     sample.isPartial ? Boolean(value(sample)) : value(sample) !== undefined;
   samples.forEach((sample, at) => {
     if (!isKnown(sample)) return;
     const previous = samples[at - 1];
     const continues = previous && isKnown(previous) && previous.isPartial === sample.isPartial;
-    if (!continues || sample.time - previous.time > gapMs) runs.push([]);
+    if (!continues || sample.time - previous.time > gapAfter(previous)) runs.push([]);
     runs.at(-1)?.push(sample);
   });
   return runs.map((run) => {
