@@ -95,6 +95,25 @@ test("a group without any known lag does not show zero", async (t) => {
   await rowShows(page, /billing .* – – unknown/);
 });
 
+/** A group with one more partition, which has no committed offset. */
+const withUncommitted = (lag, high_watermark) => (group) => {
+  const known = { ...group.partitions[0], lag };
+  return { ...group, lag, partitions: [known, { ...known, partition: 1, committed: null, high_watermark, lag: null }] };
+};
+
+for (const [name, change, expected] of [
+  ["a lag that lacks a partition is a lower bound", withUncommitted(2, 9), /billing .* ≥ 2 /],
+  ["a lag of zero that lacks a partition is unknown", withUncommitted(0, 9), /billing .* unknown unknown unknown/],
+  ["an empty partition without an offset has no lag", withUncommitted(0, 0), /billing .* 0 0 ms keeping up/],
+])
+  test(name, async (t) => rowShows(await openWith(t, "groups", { [pathOf("billing", "groups")]: change }), expected));
+
+test("a lag whose age is not measured yet is not shown as keeping up", async (t) => {
+  const items = [0, 5000, 10_000].map((time_ms) => ({ time_ms, backlog: 2, backlog_age_ms: 0, is_partial: false }));
+  const page = await openWith(t, "groups", { "activity/history": adding({ items }) });
+  await rowShows(page, /billing .* 2 unknown steady/);
+});
+
 test("a listing of groups says that it lacks a coordinator", async (t) => {
   const page = await openWith(t, "groups", { groups: adding({ unavailable_coordinators: [3] }) });
   for (const route of ["groups", "topics/orders?tab=groups"]) {

@@ -11,19 +11,26 @@ const MIN_SAMPLES = 3;
 /** @param {Pick<Api.Group, "partitions">} group */
 export const topicsOf = (group) => [...new Set(group.partitions.map((one) => one.topic))];
 
+/** The API reports an age of 0 until the coordinator has read it. @param {number} lag @param {number} ageMs */
+const lacksAge = (lag, ageMs) => lag > 0 && ageMs === 0;
+
 /** Describes a group, with the age and the trend of its lag. @param {string} name @param {AbortSignal} signal */
 export async function describeGroup(name, signal) {
   /** @type {Api.Group} */
   const group = await get(pathOf("groups", name), signal);
   const { points } = await readHistory({ group: group.name, topic: topicsOf(group) }, "recent", signal);
-  const isPartial = group.unavailable_partitions > 0;
+  const isUnavailable = group.unavailable_partitions > 0;
   // The API's total is 0 if no partition's lag is known, as in a Kafka group that has not committed yet.
   const isUnknown = group.partitions.length > 0 && group.partitions.every((one) => one.lag === null);
   const lag = isUnknown ? undefined : group.lag;
+  // An empty partition has no lag, with or without a committed offset.
+  const lacksLag = group.partitions.some((one) => one.lag === null && one.high_watermark !== 0);
+  const isPartial = isUnavailable || (lacksLag && !isUnknown);
   const last = points.at(-1);
-  const isAgePartial = isPartial || Boolean(lag && last?.isPartial);
+  const isSamplePartial = last && (last.isPartial || lacksAge(last.backlog, last.backlog_age_ms));
+  const isAgePartial = isPartial || Boolean(lag && isSamplePartial);
   const rate = isUnknown ? undefined : lagTrend(comparable(points));
-  return { ...group, lag, isPartial, ageMs: lag && last?.backlog_age_ms, isAgePartial, rate };
+  return { ...group, lag, isUnavailable, isPartial, ageMs: lag && last?.backlog_age_ms, isAgePartial, rate };
 }
 
 /**

@@ -42,10 +42,13 @@ const MIN_TREND = 0.05;
 /** Periodic commits alone cause this much lag. */
 const COMMIT_DELAY_MS = 6000;
 
-/** @param {{ lag?: number, rate?: number, ageMs?: number, isPartial: boolean, isAgePartial: boolean }} group */
-function trend({ lag, rate, ageMs = Infinity, isPartial, isAgePartial }) {
-  if (isPartial) return badge("unavailable", "bad");
-  if (lag === undefined) return muted("unknown");
+/**
+ * @param {{ lag?: number, rate?: number, ageMs?: number, isUnavailable: boolean, isPartial: boolean,
+ *   isAgePartial: boolean }} group
+ */
+function trend({ lag, rate, ageMs = Infinity, isUnavailable, isPartial, isAgePartial }) {
+  if (isUnavailable) return badge("unavailable", "bad");
+  if (lag === undefined || (lag === 0 && isPartial)) return muted("unknown");
   if (lag === 0) return badge("keeping up", "good");
   if (rate === undefined) return muted("measuring…");
   if (ageMs < COMMIT_DELAY_MS && !isAgePartial) return badge("keeping up", "good");
@@ -71,8 +74,8 @@ export function groupsPage(scope) {
   const groups = scope.poll(5000, (signal) => get("groups?partial=true", signal));
   const details = scope.rows(5000, async (name, signal) => {
     const group = await describeGroup(name, signal);
-    const { lag, isPartial, ageMs, isAgePartial, rate } = group;
-    return { lag, isPartial, ageMs, isAgePartial, rate, topics: topicsOf(group).map(shortName) };
+    const { lag, isUnavailable, isPartial, ageMs, isAgePartial, rate } = group;
+    return { lag, isUnavailable, isPartial, ageMs, isAgePartial, rate, topics: topicsOf(group).map(shortName) };
   });
   /** @type {Table<Api.GroupSummary>} */
   const table = new Table({
@@ -235,7 +238,8 @@ export function groupPage(scope, name) {
           ],
       ),
       loaded(group, (own) => [
-        own.isPartial && notice("warn", "The lag leaves out unavailable partitions."),
+        own.isPartial &&
+          notice("warn", `The lag leaves out ${own.isUnavailable ? "unavailable" : "uncommitted"} partitions.`),
         tiles(
           ["Lag", atLeast(own.lag, own.isPartial), trend(own)],
           ["Behind by", atLeast(own.ageMs, own.isAgePartial, duration), "oldest unread record"],
