@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { shown } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
-import { until } from "./support/server.js";
+import { pathOf, until } from "./support/server.js";
 
 const fixture = useFixture((server) => server.createTopic("orders"));
 
@@ -74,3 +74,54 @@ test("the charts continue without the brokers' history, and say so", async (t) =
   await shown(page, "history could not be loaded");
   await until("a sample", async () => (await publishedLines(page)).length > 0);
 });
+
+const attention = (page) => page.getByLabel("Needs attention");
+const listed = (page, hasText) => attention(page).getByRole("listitem").filter({ hasText }).waitFor();
+const fullName = (name) => `default/default/${name}`;
+const lagOf = (name, lag, lag_ms) => ({ group: fullName(name), topic: fullName("orders"), lag, lag_ms });
+const withActivity = (fields) => (page) =>
+  rewrite(page, "activity", (body) => ({ ...body, is_partial: false, groups: [], ...fields }));
+
+test("a group that is minutes behind and falling further needs attention", async (t) => {
+  const { server } = fixture;
+  await server.api("POST", `${pathOf("billing", "groups")}/reset`, { to: "earliest", topics: ["orders"] });
+  // The lag and its trend are the broker's; only the five minutes are added.
+  const older = (one) => ({ ...one, lag_ms: one.lag_ms + 300_000 });
+  const page = await openOverview(t, (own) =>
+    rewrite(own, "activity", (body) => ({ ...body, groups: body.groups.map(older) })),
+  );
+  await until("a rising lag", async () => {
+    await server.publish("orders", [{ value: "unread" }]);
+    const text = await attention(page).innerText();
+    return /Group billing is [\d.]+ min behind; its lag is [\d,]+ records and rising by/.test(text);
+  });
+  await attention(page).getByRole("link", { name: "Group", exact: true }).click();
+  await shown(page, "Generation");
+});
+
+test("a group that is under two minutes behind needs no attention", async (t) => {
+  const page = await openOverview(t, withActivity({ groups: [lagOf("billing", 9000, 119_000)] }));
+  await shown(page, "Nothing needs attention");
+});
+
+test("the five groups furthest behind are named as text, and the others are counted", async (t) => {
+  const groups = [2, 3, 4, 5, 6, 7].map((minutes) => lagOf(`g${minutes}`, 10, minutes * 60_000));
+  groups.push({ ...lagOf("marked", 1, 480_000), group_id: "<img src=x>" });
+  const page = await openOverview(t, withActivity({ groups }));
+  await listed(page, "2 more groups at least 2 min behind");
+  const texts = await attention(page).locator(".text").allInnerTexts();
+  const names = texts.slice(0, -1).map((text) => /^Group (.*) is \d min/.exec(text)[1]);
+  assert.deepEqual(names, ["<img src=x>", "g7", "g6", "g5", "g4"]);
+});
+
+for (const [cause, prepare] of [
+  ["a partial sample", withActivity({ is_partial: true })],
+  ["an unmeasured age", withActivity({ groups: [lagOf("billing", 9000, 0)] })],
+  ["a failed request", (page) => refuse(page, /v1\/activity$/)],
+]) {
+  test(`after ${cause}, the overview says that lag may be unknown`, async (t) => {
+    const page = await openOverview(t, prepare, { expected: /status of 500/ });
+    await listed(page, "may be unknown");
+    assert.equal(await page.getByLabel("Groups furthest behind").getByText("None").count(), 0);
+  });
+}

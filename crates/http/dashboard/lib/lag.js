@@ -7,6 +7,8 @@ import { sum } from "./format.js";
 const TREND_MS = 60_000;
 /** With fewer, a trend would mostly show the commit interval. */
 const MIN_SAMPLES = 3;
+/** A lag that changes by fewer records per second is steady. */
+export const MIN_TREND = 0.05;
 
 /** @param {Pick<Api.Group, "partitions">} group */
 export const topicsOf = (group) => [...new Set(group.partitions.map((one) => one.topic))];
@@ -31,6 +33,33 @@ export async function describeGroup(name, signal) {
   const isAgePartial = isPartial || Boolean(lag && isSamplePartial);
   const rate = isUnknown ? undefined : lagTrend(comparable(points));
   return { ...group, lag, isUnavailable, isPartial, ageMs: lag && last?.backlog_age_ms, isAgePartial, rate };
+}
+
+/** @typedef {{ name: string, topics: string[], lag: number, ageMs: number }} SampledLag */
+
+/**
+ * Each group's lag in all its topics, the furthest behind first.
+ * With `isPartial`, a group may be missing or further behind.
+ * @param {Api.Activity & { isPartial: boolean }} activity
+ */
+export function sampledLags({ groups, isPartial }) {
+  /** @type {Map<string, SampledLag>} */
+  const byName = new Map();
+  for (const { group: name, topic, lag, lag_ms } of groups) {
+    const total = byName.get(name) ?? { name, topics: [], lag: 0, ageMs: 0 };
+    total.topics.push(topic);
+    byName.set(name, { ...total, lag: total.lag + lag, ageMs: Math.max(total.ageMs, lag_ms) });
+  }
+  return {
+    groups: [...byName.values()].sort((a, b) => b.ageMs - a.ageMs),
+    isPartial: isPartial || groups.some(({ lag, lag_ms }) => lacksAge(lag, lag_ms)),
+  };
+}
+
+/** @param {SampledLag} group @param {AbortSignal} signal */
+export async function readTrend({ name, topics }, signal) {
+  const { points } = await readHistory({ group: name, topic: topics }, "recent", signal);
+  return lagTrend(comparable(points));
 }
 
 /**

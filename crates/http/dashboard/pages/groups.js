@@ -4,7 +4,7 @@ import { get, pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, atLeast, compact, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
-import { describeGroup, topicsOf } from "../lib/lag.js";
+import { MIN_TREND, describeGroup, topicsOf } from "../lib/lag.js";
 import { href } from "../lib/route.js";
 import { backlogCharts, historyView } from "../ui/activity.js";
 import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
@@ -37,8 +37,6 @@ const TARGETS = [
   ["offset", "An offset"],
 ];
 const MAX_NAMED = 12;
-/** A lag that changes by fewer records per second is steady. */
-const MIN_TREND = 0.05;
 /** Periodic commits alone cause this much lag. */
 const COMMIT_DELAY_MS = 6000;
 

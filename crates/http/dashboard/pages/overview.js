@@ -4,24 +4,14 @@ import { pollActivity } from "../lib/activity.js";
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { followEvents } from "../lib/events.js";
-import {
-  atLeast,
-  bytes,
-  clock,
-  compact,
-  count,
-  duration,
-  isInternal,
-  plural,
-  sentence,
-  sum,
-  time,
-} from "../lib/format.js";
+import { atLeast, bytes, clock, compact, count, duration, plural, sentence, sum, time } from "../lib/format.js";
+import { sampledLags } from "../lib/lag.js";
 import { href } from "../lib/route.js";
 import { backfilled, pollBackfill, pollTraffic } from "../lib/traffic.js";
 import { gapNotice, historyView, rateCharts } from "../ui/activity.js";
 import { chart } from "../ui/chart.js";
 import { badge, card, empty, loaded, nameLink, notice, pageHeader, select, switcher, tiles } from "../ui/widgets.js";
+import { attentionView } from "./overview-attention.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 /** @import { Tone } from "../ui/widgets.js" */
@@ -56,37 +46,17 @@ function ranking(section, all, format, isPartial) {
 }
 
 /** @param {Api.Activity & { isPartial: boolean }} activity */
-function rankings({ topics, groups, isPartial }) {
-  const ages = new Map(groups.toSorted((a, b) => a.lag_ms - b.lag_ms).map(({ group, lag_ms }) => [group, lag_ms]));
-  const behind = [...ages].map(([name, value]) => ({ name, value }));
+function rankings(activity) {
+  const { topics, isPartial } = activity;
+  const lags = sampledLags(activity);
+  const behind = lags.groups.map(({ name, ageMs }) => ({ name, value: ageMs }));
   const busy = topics.map(({ name, rates }) => ({ name, value: rates.published_records + rates.delivered_records }));
   const large = topics.map(({ name, replica_bytes }) => ({ name, value: replica_bytes }));
   return h(
     "div.columns.three",
     card("Busiest topics", ranking("topics", busy, compact, isPartial), h("span.muted", "records/s, in and out")),
     card("Largest topics", ranking("topics", large, bytes, isPartial), h("span.muted", "all replicas")),
-    card("Groups furthest behind", ranking("groups", behind, duration, isPartial)),
-  );
-}
-
-/** @param {Api.Health} health */
-function problems({ problems }) {
-  if (problems.length === 0)
-    return empty("Nothing needs attention", "All nodes are live, and all partitions are in sync.");
-  return h(
-    "ul.feed",
-    { tabindex: 0 },
-    problems.map(({ severity, message, node, topic }) =>
-      h(
-        "li",
-        { key: message },
-        badge(severity, STATUS[severity]?.[1]),
-        h("span.text", sentence(message)),
-        topic && !isInternal(topic)
-          ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
-          : h("a", { href: href("cluster") }, node ? `Node ${node}` : "Cluster"),
-      ),
-    ),
+    card("Groups furthest behind", ranking("groups", behind, duration, lags.isPartial)),
   );
 }
 
@@ -183,6 +153,7 @@ export function overviewPage(scope) {
   /** @type {Resource<Api.Cluster>} */
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const activity = pollActivity(scope);
+  const attention = attentionView(scope, health, activity);
   const feed = followEvents(scope);
   const hourly = rateCharts((/** @type {import("../lib/activity.js").Point} */ point) => point.rates);
   const show = switcher(scope);
@@ -203,7 +174,7 @@ export function overviewPage(scope) {
       ),
       h(
         "div.columns",
-        card("Needs attention", loaded({ ...health, data: current(health) }, problems)),
+        card("Needs attention", attention()),
         card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
       ),
       gapNotice(current(activity)) ||
