@@ -125,3 +125,15 @@ for (const [cause, prepare] of [
     assert.equal(await page.getByLabel("Groups furthest behind").getByText("None").count(), 0);
   });
 }
+
+for (const [status, name] of [
+  ["ok", "notice"],
+  ["warning", "warning"],
+]) {
+  test(`a problem is called a ${name} if the status is ${status}`, async (t) => {
+    const problems = [{ severity: "warning", message: "1 topic has fewer than 3 replicas", node: null, topic: null }];
+    const page = await openOverview(t, (own) => rewrite(own, "system/health", () => ({ status, problems })));
+    const item = attention(page).getByRole("listitem").filter({ hasText: "fewer than 3 replicas" });
+    assert.equal(await item.locator(".badge").innerText(), name);
+  });
+}
