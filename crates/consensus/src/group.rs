@@ -19,6 +19,7 @@ use crate::message::{self, Piggyback};
 use crate::{Configuration, Damage, ProposeError, Proposed, TERM_MAX};
 
 mod candidacy;
+mod coalesced_ack;
 mod doubt;
 mod durability;
 mod events;
@@ -43,6 +44,7 @@ mod transfer;
 
 use candidacy::Candidacy;
 pub use candidacy::Eligibility;
+pub(crate) use coalesced_ack::CoalescedAck;
 pub(crate) use doubt::Doubt;
 pub use doubt::{DoubtStatus, SKIPPED_TERMS};
 use durability::Durability;

@@ -454,6 +454,7 @@ impl Host {
         if std::mem::replace(&mut self.poisoned, true) {
             return;
         }
+        self.quiescence.abandon();
         let mut groups: Vec<_> = self.groups.iter_mut().collect();
         groups.sort_unstable_by_key(|(group, _)| **group);
         self.outgoing.clear();

@@ -7,6 +7,9 @@ use std::ops::{Deref, DerefMut};
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 
+/// A map with at most this capacity does not shrink.
+const SLOTS_KEPT: usize = 1024;
+
 /// A request looks up the same connection, session, partition and group about forty times. Each lookup after the first
 /// takes one comparison. The remembered position is only a hint, so it may become stale.
 pub struct IdMap<K, V> {
@@ -54,7 +57,11 @@ impl<K: Copy + Eq + Hash, V> IdMap<K, V> {
 
     /// Removes the id's value. The newest entry takes its place in the order of iteration.
     pub fn remove(&mut self, id: &K) -> Option<V> {
-        self.entries.swap_remove(id)
+        let removed = self.entries.swap_remove(id);
+        if self.entries.capacity() > SLOTS_KEPT.max(4 * self.entries.len()) {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
+        removed
     }
 }
 

@@ -2,10 +2,12 @@
 //! A single-member group has none of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
 
+use super::coalesced_ack::CoalescedAck;
 use super::doubt::Doubt;
 use super::events::PendingEvents;
 use super::followers::CommitSamples;
@@ -56,6 +58,8 @@ pub(super) struct LeaderState {
     pub(super) silence_from: MonoTime,
     /// The send time of the latest heartbeat that each replica acknowledged.
     seen: BTreeMap<ReplicaId, MonoTime>,
+    /// While the group is quiesced, the responses of its followers' hosts count too.
+    coalesced: Vec<(ReplicaId, Arc<CoalescedAck>)>,
     /// Followers that last reported no journal space for publishes.
     out_of_space: BTreeSet<ReplicaId>,
     /// Followers that last reported being ineligible to lead.
@@ -197,10 +201,27 @@ impl Peers {
         *seen = sent.max(*seen);
     }
 
-    /// Records that a quiesced follower acknowledged the coalesced heartbeat sent at `sent`.
-    pub(crate) fn record_coalesced_ack(&mut self, from: ReplicaId, sent: MonoTime, now: MonoTime) {
-        self.now = now;
-        self.record_heartbeat_ack(from, sent);
+    /// Counts a host's responses as those of its quiesced follower, until the leader [wakes](Self::end_coalesced_acks).
+    pub(crate) fn share_coalesced_ack(&mut self, replica: ReplicaId, ack: Arc<CoalescedAck>) {
+        self.leading.coalesced.push((replica, ack));
+    }
+
+    /// Keeps the responses so far, and counts no later one.
+    pub(super) fn end_coalesced_acks(&mut self) {
+        for (replica, ack) in std::mem::take(&mut self.leading.coalesced) {
+            ack.sent().into_iter().for_each(|sent| self.record_heartbeat_ack(replica, sent));
+        }
+    }
+
+    /// The send time of the latest heartbeat that a replica acknowledged.
+    fn seen(&self, replica: ReplicaId) -> Option<MonoTime> {
+        let coalesced = self.leading.coalesced.iter().find(|(follower, _)| *follower == replica);
+        self.leading.seen.get(&replica).copied().max(coalesced.and_then(|(_, ack)| ack.sent()))
+    }
+
+    /// The time of the last tick or coalesced response.
+    fn latest(&self) -> MonoTime {
+        self.leading.coalesced.iter().map(|(_, ack)| ack.received()).fold(self.now, MonoTime::max)
     }
 
     /// Cancels the outstanding request to quiesce, because a follower that may have agreed has woken.
@@ -215,13 +236,13 @@ impl Peers {
 
     /// Whether a replica acknowledged a heartbeat sent in the last `ms`.
     pub(super) fn responded_within(&self, replica: ReplicaId, ms: u64) -> bool {
-        self.leading.seen.get(&replica).is_some_and(|sent| self.now < sent.plus_ms(ms))
+        self.seen(replica).is_some_and(|sent| self.latest() < sent.plus_ms(ms))
     }
 
     /// Whether a replica has acknowledged no heartbeat for `ms`, although it had the chance.
     pub(super) fn is_silent(&self, replica: ReplicaId, ms: u64) -> bool {
-        let seen = self.leading.seen.get(&replica).copied().unwrap_or_default();
-        self.now >= seen.max(self.leading.silence_from).plus_ms(ms)
+        let seen = self.seen(replica).unwrap_or_default();
+        self.latest() >= seen.max(self.leading.silence_from).plus_ms(ms)
     }
 
     /// Whether the group may quiesce without this replica. A voter that hears no leader campaigns, which wakes the
@@ -236,9 +257,8 @@ impl Peers {
         let Configuration { voters, voters_outgoing, .. } = configuration;
         let majorities = [voters, voters_outgoing].into_iter().filter(|voters| !voters.is_empty());
         let quorum_acked_at = |voters: &Vec<ReplicaId>| {
-            let seen = |voter: &ReplicaId| match self.leading.seen.get(voter) {
-                _ if *voter == own => MonoTime(u64::MAX),
-                seen => seen.copied().unwrap_or_default(),
+            let seen = |voter: &ReplicaId| {
+                if *voter == own { MonoTime(u64::MAX) } else { self.seen(*voter).unwrap_or_default() }
             };
             let has_majority =
                 |time: &MonoTime| voters.iter().filter(|voter| seen(voter) >= *time).count() > voters.len() / 2;

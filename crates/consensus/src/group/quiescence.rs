@@ -125,6 +125,7 @@ impl Group {
     pub(crate) fn wake_as_leader(&mut self, now: MonoTime) {
         if let Some(peers) = &mut self.peers {
             peers.now = now;
+            peers.end_coalesced_acks();
         }
         self.node.ping();
     }

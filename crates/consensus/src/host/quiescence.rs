@@ -18,12 +18,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
 
 use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{GroupId, MonoTime, NodeId, ReplicaId};
 
 use super::{Host, schedule};
 use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
+use crate::group::CoalescedAck;
 
 /// After this much silence from a remote host, or three missed heartbeats, all groups quiesced with it wake.
 const SILENCE_TICKS: u64 = 3 * HEARTBEAT_TICKS as u64;
@@ -44,6 +46,10 @@ pub(super) struct Quiescence {
     followers: BTreeMap<RemoteHost, Followers>,
     /// The hosts that lead groups followed here.
     leaders: BTreeMap<RemoteHost, Leaders>,
+    /// The groups followed here, by the tick at which they wake regardless.
+    expiries: BTreeSet<(u64, GroupId)>,
+    /// The groups that have woken since the engine last asked.
+    woken: BTreeSet<GroupId>,
     pub(super) ticks: u64,
     /// The time of the last tick.
     pub(super) now: MonoTime,
@@ -61,6 +67,7 @@ struct Followers {
     groups: BTreeMap<GroupId, ReplicaId>,
     /// The tick of the last response.
     responded_at: u64,
+    ack: Arc<CoalescedAck>,
     /// The last wake notice received.
     last_notice: u64,
     /// The group whose envelope carried the last heartbeat. The groups rotate, since the remote host may no longer know
@@ -80,12 +87,33 @@ struct Leaders {
 }
 
 impl Quiescence {
+    /// Reports every group as woken, because the host has stopped.
+    pub(super) fn abandon(&mut self) {
+        self.woken.extend(self.groups.keys());
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.followers.is_empty() && self.leaders.is_empty()
     }
 }
 
+/// When a follower that quiesced at a tick wakes at the latest.
+fn expiry(group: GroupId, since: u64) -> (u64, GroupId) {
+    (since + QUIESCED_TICKS_MAX + group.0 % (QUIESCED_TICKS_MAX / 2), group)
+}
+
 impl Host {
+    /// Returns a group that has stopped being quiesced since it was last returned.
+    #[inline]
+    pub fn take_woken(&mut self) -> Option<GroupId> {
+        self.quiescence.woken.pop_first()
+    }
+
+    /// Whether [`Self::take_woken`] has yet to return this group.
+    pub fn has_woken(&self, group: GroupId) -> bool {
+        self.quiescence.woken.contains(&group)
+    }
+
     /// Wakes a group if it is quiesced.
     #[inline]
     pub(super) fn wake(&mut self, group: GroupId) {
@@ -97,6 +125,7 @@ impl Host {
     fn wake_quiesced(&mut self, group: GroupId) {
         let state = self.groups.get_mut(&group).expect("it is quiesced");
         state.is_quiesced = false;
+        self.quiescence.woken.insert(group);
         match self.quiescence.groups.remove(&group) {
             Some(Role::Led(remotes)) => {
                 for remote in remotes {
@@ -109,6 +138,7 @@ impl Host {
                 state.wake_as_leader(self.quiescence.now);
             }
             Some(Role::Followed(remote, since)) => {
+                self.quiescence.expiries.remove(&expiry(group, since));
                 let leaders = self
                     .quiescence
                     .leaders
@@ -181,12 +211,8 @@ impl Host {
     }
 
     fn wake_expired(&mut self) {
-        let ticks = self.quiescence.ticks;
-        let has_slept = |(group, role): (&GroupId, &Role)| {
-            let Role::Followed(_, since) = role else { return None };
-            (ticks - since >= QUIESCED_TICKS_MAX + group.0 % (QUIESCED_TICKS_MAX / 2)).then_some(*group)
-        };
-        let groups: Vec<GroupId> = self.quiescence.groups.iter().filter_map(has_slept).collect();
+        let due = self.quiescence.expiries.iter().take_while(|(tick, _)| *tick <= self.quiescence.ticks);
+        let groups: BTreeSet<GroupId> = due.map(|(_, group)| *group).collect();
         groups.into_iter().for_each(|group| self.wake(group));
     }
 
@@ -211,7 +237,12 @@ impl Host {
         leaders.groups.insert(group);
         let response = state.node.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
         state.quiesce_as_follower();
-        quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks));
+        if let Some(Role::Followed(_, since)) =
+            quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks))
+        {
+            quiescence.expiries.remove(&expiry(group, since));
+        }
+        quiescence.expiries.insert(expiry(group, quiescence.ticks));
         self.ticking.remove(&group);
         self.outgoing.entry(from).or_default().push(response);
     }
@@ -229,10 +260,12 @@ impl Host {
             let followers = followers.or_insert_with(|| Followers {
                 groups: BTreeMap::new(),
                 responded_at: ticks,
+                ack: Arc::default(),
                 last_notice: 0,
                 carrier: group,
             });
             followers.groups.insert(group, *replica);
+            state.peers.iter_mut().for_each(|peers| peers.share_coalesced_ack(*replica, followers.ack.clone()));
         }
         self.quiescence.groups.insert(group, Role::Led(all.into_values().collect()));
         self.ticking.remove(&group);
@@ -273,10 +306,6 @@ impl Host {
             }
             self.wake(group);
         }
-        for (group, replica) in self.quiescence.followers.get(&remote).iter().flat_map(|followers| &followers.groups) {
-            if let Some(peers) = self.groups.get_mut(group).and_then(|state| state.peers.as_mut()) {
-                peers.record_coalesced_ack(*replica, sent, now);
-            }
-        }
+        self.quiescence.followers.get(&remote).into_iter().for_each(|followers| followers.ack.record(sent, now));
     }
 }

@@ -3,7 +3,7 @@
 //! [`Host::take_messages`] returns the outgoing messages by node after each [`Host::advance`]. Incoming messages are
 //! stepped immediately and take effect in the next round. A single-member group uses none of this and costs no ticks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_storage::journal::JournalKind;
@@ -26,11 +26,13 @@ const SHARE_TICKS: u64 = 1_000 / TICK_MS;
 pub(super) struct Retention {
     bytes: usize,
     max_bytes: usize,
+    /// Those that retained any at the last check.
+    groups: BTreeSet<GroupId>,
 }
 
 impl Default for Retention {
     fn default() -> Self {
-        Self { bytes: 0, max_bytes: HOST_RETAINED_BYTES_MAX }
+        Self { bytes: 0, max_bytes: HOST_RETAINED_BYTES_MAX, groups: BTreeSet::new() }
     }
 }
 
@@ -241,11 +243,17 @@ impl Host {
     /// Limits each group to an equal share if all groups together retain too much. A follower that needs more gets a
     /// snapshot transfer.
     fn share_retained(&mut self) {
-        let kept = self.groups.values().map(|state| state.node.store().retained_bytes()).filter(|bytes| *bytes > 0);
-        let (groups, bytes) = kept.fold((0_usize, 0_usize), |(groups, all), bytes| (groups + 1, all + bytes));
+        // A quiesced group retains no more than it did when it was last ticked.
+        self.retention.groups.extend(&self.ticking);
+        let mut bytes = 0;
+        self.retention.groups.retain(|group| {
+            let retained = self.groups.get(group).map_or(0, |state| state.node.store().retained_bytes());
+            bytes += retained;
+            retained > 0
+        });
         self.retention.bytes = bytes.min(self.retention.max_bytes);
         if bytes > self.retention.max_bytes {
-            let share = self.retention.max_bytes / groups;
+            let share = self.retention.max_bytes / self.retention.groups.len();
             self.groups.values_mut().for_each(|state| state.node.mut_store().retain_at_most(share));
         }
     }
