@@ -103,6 +103,14 @@ impl Group {
         }
     }
 
+    pub(crate) fn release_buffers(&mut self) {
+        self.node.raft.raft_log.unstable.entries.shrink_to_fit();
+        self.node.mut_store().release_buffers();
+        self.readies.release_buffers();
+        self.records.live.release_buffers();
+        self.peers.iter_mut().for_each(|peers| peers.outbox.shrink_to_fit());
+    }
+
     /// The applied configuration.
     pub(crate) fn configuration(&self) -> &Configuration {
         &self.records.live.configuration

@@ -129,6 +129,12 @@ impl LiveRecords {
         Self { configuration, tag, ..Self::default() }
     }
 
+    pub(crate) fn release_buffers(&mut self) {
+        self.kept.shrink_to_fit();
+        self.synced.runs.shrink_to_fit();
+        self.buffered.runs.shrink_to_fit();
+    }
+
     fn runs(&mut self, journal: JournalKind) -> &mut Runs {
         match journal {
             JournalKind::Synced => &mut self.synced,

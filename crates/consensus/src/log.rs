@@ -101,6 +101,10 @@ impl Log {
         Ok(log)
     }
 
+    pub(crate) fn release_buffers(&mut self) {
+        self.entries.shrink_to_fit();
+    }
+
     /// The last compacted index.
     pub(crate) fn compacted(&self) -> LogIndex {
         LogIndex(self.compacted.0)

@@ -8,7 +8,7 @@ mod invariants;
 use std::collections::BTreeMap;
 use std::iter::{from_fn, once};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use lockgate_catalog::view::TopicView;
 use lockgate_engine_service::{Applying, Command, Items, Machine, PagedMap, encode_command, in_parts};
@@ -300,14 +300,14 @@ impl Ledger {
 #[derive(Default)]
 pub struct Ledgers {
     pub(super) by_id: BTreeMap<u64, Ledger>,
-    /// Stands for a group that has no entry in the log yet.
-    unused: Ledger,
     pub policy_ttls: Option<PolicyTtls>,
 }
 
 impl Ledgers {
     pub fn of(&self, group: u64) -> &Ledger {
-        self.by_id.get(&group).unwrap_or(&self.unused)
+        /// Stands for a group that has no entry in the log yet.
+        static UNUSED: LazyLock<Ledger> = LazyLock::new(Ledger::default);
+        self.by_id.get(&group).unwrap_or_else(|| &UNUSED)
     }
 
     pub(crate) fn contains(&self, group: u64) -> bool {

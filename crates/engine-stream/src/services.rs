@@ -140,6 +140,13 @@ impl Services {
         for_each_service!(&mut self.0, |service| service.sample(&mut cx.narrow(), sample));
     }
 
+    /// Frees the unused capacity of an idle partition's queues.
+    pub fn release_buffers(&mut self) {
+        if let Running::Work(service) = &mut self.0 {
+            service.release_buffers();
+        }
+    }
+
     pub fn job_done(&mut self, cx: &mut Leader<'_>, result: &mut JobResult) {
         for_each_service!(&mut self.0, |service| service.job_done(&mut cx.narrow(), result));
     }

@@ -1,5 +1,5 @@
-//! Measures the free memory, and returns memory to the kernel after the caches or the recent records have shrunk, or
-//! have stopped growing.
+//! Measures the free memory, and returns memory to the kernel after the caches, the recent records or the replicas have
+//! shrunk, or have stopped growing.
 //!
 //! Items of medium size come from the system allocator. glibc keeps what they free, where no other pool can use it.
 //! mimalloc keeps the buffers of a bulk load until it next frees a page, which an idle broker does not.
@@ -55,12 +55,16 @@ pub(crate) fn start(status: Arc<NodeStatus>, limit_bytes: u64) -> io::Result<Sen
         let free = FreeMemory::new();
         let mut caches = Trigger::default();
         let mut recent = Trigger::default();
+        let mut replicas = Trigger::default();
         loop {
             pools.set_free(free.bytes().min(limit_bytes.saturating_sub(resident_bytes())));
             if dropped.recv_timeout(CHECK_EVERY) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
-            if caches.is_due(pools.cache_bytes()) | recent.is_due(pools.recent_bytes()) {
+            if caches.is_due(pools.cache_bytes())
+                | recent.is_due(pools.recent_bytes())
+                | replicas.is_due(pools.replica_bytes())
+            {
                 trim();
             }
         }

@@ -102,6 +102,10 @@ pub(crate) struct Readies {
 }
 
 impl Readies {
+    pub(super) fn release_buffers(&mut self) {
+        self.in_flight.shrink_to_fit();
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.in_flight.is_empty()
     }

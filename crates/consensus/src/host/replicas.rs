@@ -290,6 +290,11 @@ impl Host {
         !self.poisoned && self.groups.get(&group).is_some_and(|state| state.is_quiesced)
     }
 
+    /// Frees the unused capacity of an idle group's queues.
+    pub fn release_buffers(&mut self, group: GroupId) {
+        self.groups.get_mut(&group).into_iter().for_each(Group::release_buffers);
+    }
+
     /// Whether a follower's log ends before the commit index that its leader last sent. A follower that needs compacted
     /// entries learns that from the leader's engine instead ([`Event::SnapshotNeeded`](crate::Event::SnapshotNeeded)).
     pub fn lacks_committed(&self, group: GroupId) -> bool {

@@ -277,6 +277,11 @@ impl Registry {
         self.used(Pool::Recent)
     }
 
+    /// What the replicas are charged.
+    pub fn replica_bytes(&self) -> u64 {
+        self.used(Pool::Replicas)
+    }
+
     /// Each pool's size and limit.
     pub fn describe(&self) -> Vec<proto::MemoryPool> {
         let describe = |(pool, name, _): (Pool, &str, u64)| proto::MemoryPool {

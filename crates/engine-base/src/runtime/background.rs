@@ -123,6 +123,10 @@ impl<D> Background<D> {
         self.queue.is_empty()
     }
 
+    pub fn release_buffers(&mut self) {
+        self.queue.shrink_to_fit();
+    }
+
     /// Whether a sync of a file that is written in place is planned.
     pub fn syncs_logs(&self) -> bool {
         self.queue.iter().any(|planned| matches!(planned.op, FileOp::Sync { .. }))

@@ -399,6 +399,10 @@ impl Log {
         true
     }
 
+    pub fn release_buffers(&mut self) {
+        self.tail.shrink_to_fit();
+    }
+
     /// Batches in memory from the one that holds `offset`, in order. Empty below the tail and at the end.
     pub fn in_memory(&self, offset: Offset) -> impl Iterator<Item = &StoredBatch> {
         let at = self.tail.partition_point(|batch| batch.end_offset() <= offset);

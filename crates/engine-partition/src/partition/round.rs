@@ -7,6 +7,7 @@ use lockgate_engine_base::config::limits::FLUSH_BYTES;
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_engine_log::log::readers::Inspection;
 use lockgate_engine_service::Round;
+use lockgate_engine_stream::Services;
 use lockgate_engine_stream::stream::{StreamService, expire_ids, refresh_clock_offset};
 use lockgate_storage::disk::DiskResult;
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, ReplicaId, proto};
@@ -165,6 +166,9 @@ impl Partition {
         tails.trim(env, self);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);
+            if self.schedule.is_quiet() {
+                self.release_memory(env, raft, tails);
+            }
         } else if self.replica.durability.is_choice_urgent() {
             self.replica.durability.choose_journal(raft, self.replica.group);
         }
@@ -184,6 +188,19 @@ impl Partition {
         }
         self.files.run(env, outbox, raft, &self.replica, &mut self.log, &self.state);
         self.record_footprint(env);
+    }
+
+    /// Frees what the last activity has left behind.
+    #[cold]
+    fn release_memory(&mut self, env: &Env, raft: &mut Raft, tails: &mut Tails) {
+        if self.log.start() == self.log.end() || !self.schedule.keeps_tail(env.now.mono) {
+            tails.trim_to(env, self, 0);
+        }
+        raft.host.release_buffers(self.replica.group);
+        self.log.release_buffers();
+        self.files.release_buffers();
+        self.stream.pipeline.release_buffers();
+        self.service.iter_mut().for_each(Services::release_buffers);
     }
 
     fn run_periodic_tasks(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {

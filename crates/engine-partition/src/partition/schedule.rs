@@ -13,6 +13,9 @@ use super::pressure::Pressure;
 /// Nothing expires in a dormant partition without producers, so its maintenance is only a safeguard.
 const DORMANT_MS: u64 = 600_000;
 
+/// After this long without activity, a reader is unlikely to need the log's tail.
+const TAIL_KEPT_MS: u64 = 30_000;
+
 /// When maintenance is next due.
 #[derive(Clone, Copy, Default)]
 pub(super) struct MaintenanceSchedule {
@@ -26,6 +29,8 @@ pub(super) struct MaintenanceSchedule {
     has_activity: bool,
     /// The last maintenance followed no activity, and none has followed it.
     is_quiet: bool,
+    /// The last maintenance that followed activity.
+    active_at: MonoTime,
 }
 
 impl MaintenanceSchedule {
@@ -40,6 +45,10 @@ impl MaintenanceSchedule {
 
     pub(super) fn is_quiet(self) -> bool {
         self.is_quiet
+    }
+
+    pub(super) fn keeps_tail(self, now: MonoTime) -> bool {
+        now.ms_since(self.active_at) < TAIL_KEPT_MS
     }
 
     /// A dormant partition has woken. Its latest time may have passed, which would hide the activity.
@@ -63,7 +72,8 @@ impl MaintenanceSchedule {
         let next = now.plus_ms(RETENTION_EVERY_MS);
         let latest = now.plus_ms(pause_ms);
         let dormant_until = if state.stream.has_producers() { latest } else { now.plus_ms(DORMANT_MS) };
-        *self = MaintenanceSchedule { next, latest, dormant_until, has_activity: false, is_quiet };
+        let active_at = if is_quiet { self.active_at } else { now };
+        *self = MaintenanceSchedule { next, latest, dormant_until, has_activity: false, is_quiet, active_at };
         true
     }
 }

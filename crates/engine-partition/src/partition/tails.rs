@@ -94,7 +94,12 @@ impl Tails {
     pub(super) fn trim(&mut self, env: &Env, partition: &mut Partition) {
         // That brings the tails well within the pool's floor.
         let share_bytes = if env.memory().is_exhausted(Pool::Logs) { self.share_bytes / 4 } else { self.share_bytes };
-        let amount = partition.log.trim(share_bytes);
+        self.trim_to(env, partition, share_bytes);
+    }
+
+    #[inline]
+    pub(super) fn trim_to(&mut self, env: &Env, partition: &mut Partition, keep_bytes: u64) {
+        let amount = partition.log.trim(keep_bytes);
         if amount.batches == 0 {
             return;
         }

@@ -77,6 +77,12 @@ impl Changes {
         self.requests.push_back((self.decided, origin, response.into()));
     }
 
+    pub(super) fn release_buffers(&mut self) {
+        self.unproposed.shrink_to_fit();
+        self.proposed.shrink_to_fit();
+        self.requests.shrink_to_fit();
+    }
+
     /// The number of the last decision.
     pub(super) fn decided(&self) -> u64 {
         self.decided

@@ -106,6 +106,10 @@ impl WorkGroups {
         self.dispatchers.values().map(|group| report::workers(group)).sum()
     }
 
+    pub fn release_buffers(&mut self) {
+        self.dispatchers.values_mut().for_each(|group| group.changes.release_buffers());
+    }
+
     /// An upper bound on the bytes that any one work group has not settled, if it tracks them.
     pub(crate) fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
         let tracked =

@@ -102,6 +102,11 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
+    pub fn release_buffers(&mut self) {
+        self.waiting.shrink_to_fit();
+        self.proposed.shrink_to_fit();
+    }
+
     /// Starts a term as leader: offsets go on from the log's end.
     pub(crate) fn lead_from(&mut self, end: Offset) {
         assert!(self.proposed.is_empty(), "a new leader has proposed nothing");

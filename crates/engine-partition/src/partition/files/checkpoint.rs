@@ -45,7 +45,7 @@ pub struct Checkpointer {
     /// The state was dropped, and must not be saved.
     is_abandoned: bool,
     /// A checkpoint that waits for the journal, then is being written.
-    checkpoint: Option<Pending>,
+    checkpoint: Option<Box<Pending>>,
     /// Checkpoints on the disk, oldest first.
     checkpoints: Vec<LogIndex>,
     /// Set during a full flush, which lets the journal release files.
@@ -145,7 +145,9 @@ impl Checkpointer {
 
     /// Whether writes have to wait for the pending checkpoint to advance.
     pub(crate) fn is_outpaced(&self, now: MonoTime) -> bool {
-        let Some(Pending { started: Some(at), written_bytes, data_bytes, .. }) = self.checkpoint else { return false };
+        let Some(&Pending { started: Some(at), written_bytes, data_bytes, .. }) = self.checkpoint.as_deref() else {
+            return false;
+        };
         let allowed = UNPACED_BYTES + written_bytes / PACE_DIVISOR + now.ms_since(at) * PACED_BYTES_PER_MS_MIN;
         data_bytes > UNPACED_BYTES && self.bytes_since_checkpoint > allowed
     }
@@ -191,7 +193,7 @@ impl Checkpointer {
 
     fn plan_checkpoint(&mut self, raft: &Raft, replica: &Replica, state: &State, base: Option<Base>) {
         (self.entries_since_checkpoint, self.bytes_since_checkpoint) = (0, 0);
-        self.checkpoint = Some(Pending {
+        self.checkpoint = Some(Box::new(Pending {
             after: replica.durability.durable_after(raft),
             index: state.index,
             data_bytes: state.data_bytes(),
@@ -199,7 +201,7 @@ impl Checkpointer {
             started: None,
             written_bytes: 0,
             base,
-        });
+        }));
     }
 
     /// Requests a full flush and checkpoint, so that the journal can release the records. False: that is impossible
@@ -268,7 +270,7 @@ impl Checkpointer {
 
     /// Starts writing the pending checkpoint once the journal allows it.
     pub(super) fn write_checkpoint(&mut self, now: MonoTime, raft: &Raft, queue: &mut Background<Done>) {
-        if let Some(Pending { after, encoding, started: started @ None, .. }) = &mut self.checkpoint
+        if let Some(Pending { after, encoding, started: started @ None, .. }) = self.checkpoint.as_deref_mut()
             && raft.journals.buffered.synced_sequence() >= *after
         {
             *started = Some(now);
@@ -330,7 +332,7 @@ impl Checkpointer {
     }
 
     fn checkpointed(&mut self, queue: &mut Background<Done>, id: PartitionId, log: &Log) -> Option<Base> {
-        let Pending { base, index, data_bytes, .. } = self.checkpoint.take()?;
+        let Pending { base, index, data_bytes, .. } = *self.checkpoint.take()?;
         self.error = None;
         // A request that came meanwhile is still to be done.
         self.full_flush.take_if(|step| base.is_some() && *step == FullFlush::InFlight);

@@ -91,6 +91,10 @@ impl Files {
         self.segments.forget_journals();
     }
 
+    pub(super) fn release_buffers(&mut self) {
+        self.background.release_buffers();
+    }
+
     /// The error that stalls the partition's file operations, if any.
     pub fn error(&self) -> Option<&DiskError> {
         self.background.error().or(self.discard_error.as_ref()).or(self.checkpoints.error())
