@@ -74,13 +74,16 @@ use crate::Leader;
 /// A tag's low bits count the deliveries of a term, and its high bits are the term.
 const TAG_COUNTER_BITS: u32 = 40;
 
-/// The work groups of one partition under one leader. A stream's group runs only once it has been used.
+/// The work groups of one partition under one leader. A stream's group runs only once it has been used,
+/// and a queue's default group once it has a message or a client.
 #[derive(Default)]
 pub struct WorkGroups {
     /// By the group's id in the catalog. They are boxed, because a map allocates space for eleven at once.
     dispatchers: BTreeMap<u64, Box<Dispatcher>>,
     /// The topic version that the dispatchers follow.
     topic_version: u64,
+    /// The queue has never had a message, so its default group needs no dispatcher.
+    is_unused: bool,
     /// Ledgers of deleted groups, until their removal is proposed.
     deleted: BTreeSet<u64>,
     records: Records,
@@ -146,11 +149,19 @@ impl WorkGroups {
             self.deleted.insert(id);
         }
         self.deleted.extend(cx.state.ids().filter(is_deleted));
+        self.start_groups(cx);
+    }
+
+    fn start_groups(&mut self, cx: &Leader<'_>) {
+        let topic = cx.topic;
+        self.is_unused = topic.kind == TopicKind::Queue
+            && cx.applied.next_offset().0 == 0
+            && topic.work_groups.values().all(|group| group.id == 0 && !group.config(topic).limits_ready());
         for (name, group) in topic.work_groups.iter() {
             match self.dispatchers.get_mut(&group.id) {
                 Some(dispatcher) => dispatcher.configure(topic, group),
                 None if self.restarts.contains(group.id) => {}
-                None if topic.kind == TopicKind::Queue || cx.state.contains(group.id) => {
+                None if (topic.kind == TopicKind::Queue && !self.is_unused) || cx.state.contains(group.id) => {
                     self.dispatchers.insert(group.id, Box::new(Dispatcher::new(cx, name, group)));
                 }
                 None => {}
@@ -161,6 +172,9 @@ impl WorkGroups {
     /// Does what is due and delivers what there is. The caller holds the leader lease.
     fn dispatch(&mut self, cx: &mut Leader<'_>) {
         self.follow_topic(cx);
+        if self.is_unused && cx.applied.next_offset().0 > 0 {
+            self.start_groups(cx);
+        }
         let dispatchers = self.dispatchers.values_mut();
         let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
         let lifetime = self.lifetime.review(cx, &self.dispatchers);
@@ -224,11 +238,20 @@ impl Service for WorkGroups {
             let kept = self.restarts.start(cx, origin, old, offset);
             return self.dispatchers.extend(kept.map(|kept| (kept.id, Box::new(kept))));
         }
+        // Listing all queues must not start their groups.
+        let is_transient = self.is_unused
+            && !self.dispatchers.contains_key(&definition.id)
+            && cx.applied.next_offset().0 == 0
+            && matches!(request, WorkRequest::Describe(_) | WorkRequest::List { .. })
+            && !request.seals();
         let dispatcher =
             self.dispatchers.entry(definition.id).or_insert_with(|| Box::new(Dispatcher::new(cx, &group, definition)));
         let sealed = if request.seals() { self.seal.request(cx, dispatcher) } else { Ok(()) };
         if let Err(error) = sealed.and_then(|()| dispatcher.handle(cx, origin, request, self.next_tag)) {
             cx.outbox.reject(origin, &error);
+        }
+        if is_transient {
+            self.dispatchers.remove(&definition.id);
         }
     }
 
@@ -298,6 +321,9 @@ impl Service for WorkGroups {
     }
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
+        for name in cx.topic.work_groups.keys().filter(|_| self.is_unused) {
+            sample.queues.entry((name.as_str().into(), cx.id.topic)).or_default();
+        }
         for dispatcher in self.dispatchers.values_mut() {
             self.is_runnable |= dispatcher.survey.is_outdated(cx);
             sample.is_partial |= dispatcher.survey.unexamined(cx.state.of(dispatcher.id), &dispatcher.backlog) > 0;
@@ -331,7 +357,7 @@ impl Service for WorkGroups {
 
 impl Deliveries for WorkGroups {
     fn wake(&mut self) {
-        self.is_runnable |= !self.dispatchers.is_empty();
+        self.is_runnable |= self.is_unused || !self.dispatchers.is_empty();
     }
 
     fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
