@@ -318,6 +318,11 @@ impl Ledgers {
         self.by_id.values().any(|ledger| ledger.progress.sealed_version >= topic_version.max(1))
     }
 
+    /// Whether any message was dead-lettered or dropped.
+    pub fn has_lost_messages(&self) -> bool {
+        self.by_id.values().any(|ledger| ledger.progress.dead_lettered + ledger.progress.dropped > 0)
+    }
+
     pub fn ids(&self) -> impl Iterator<Item = u64> {
         self.by_id.keys().copied()
     }

@@ -10,8 +10,10 @@ use lockgate_wire::MonoTime;
 
 use super::pressure::Pressure;
 
-/// Nothing expires in a dormant partition without producers, so its maintenance is only a safeguard.
-const DORMANT_MS: u64 = 600_000;
+/// The interval of a dormant partition's maintenance. No record expires in it meanwhile.
+pub(super) const DORMANT_MS: u64 = 600_000;
+/// Its producers expire late by at most 1/N of their expiry.
+const PRODUCER_DELAY_DIVISOR: u64 = 100;
 
 /// After this long without activity, a reader is unlikely to need the log's tail.
 const TAIL_KEPT_MS: u64 = 30_000;
@@ -57,6 +59,11 @@ impl MaintenanceSchedule {
         self.is_quiet = false;
     }
 
+    /// Only its Raft group has woken, which does that about once a minute. It may be dormant again without a visit.
+    pub(super) fn stay_quiet(&mut self) {
+        self.is_quiet = true;
+    }
+
     /// Whether maintenance is due. Call it on every visit: any activity is followed by two maintenance passes, because
     /// the first may only start an operation.
     pub(super) fn is_due(&mut self, env: &Env, replica: &Replica, state: &State) -> bool {
@@ -71,10 +78,18 @@ impl MaintenanceSchedule {
         let pause_ms = if is_quiet { quiet_ms(env, replica, state) } else { RETENTION_EVERY_MS };
         let next = now.plus_ms(RETENTION_EVERY_MS);
         let latest = now.plus_ms(pause_ms);
-        let dormant_until = if state.stream.has_producers() { latest } else { now.plus_ms(DORMANT_MS) };
+        let dormant_until = now.plus_ms(dormant_ms(env, state).max(pause_ms));
         let active_at = if is_quiet { self.active_at } else { now };
         *self = MaintenanceSchedule { next, latest, dormant_until, has_activity: false, is_quiet, active_at };
         true
+    }
+}
+
+fn dormant_ms(env: &Env, state: &State) -> u64 {
+    match state.stream.has_producers() {
+        true if crowded_out(env, state).is_some() => RETENTION_EVERY_MS,
+        true => (env.node.limits.producer_expiry_ms / PRODUCER_DELAY_DIVISOR).min(DORMANT_MS),
+        false => DORMANT_MS,
     }
 }
 

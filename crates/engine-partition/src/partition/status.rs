@@ -1,19 +1,17 @@
 //! What a partition reports: to the round's scheduler, to the controller and to operators.
 
 use lockgate_catalog::TopicKind;
+use lockgate_catalog::settings::Cleanup;
 use lockgate_engine_base::api::metrics::{Limit, Sample, ShardMetrics, TopicMetrics};
 use lockgate_engine_base::config::limits::{PACE_AGAIN_MS, TRANSFER_RESTART_MS};
 use lockgate_engine_base::runtime::{Env, Outbox, Raft};
 use lockgate_engine_log::replica::{Phase, is_placed};
-use lockgate_engine_queue::WorkGroups;
 use lockgate_engine_service::storage_refusal;
-use lockgate_engine_stream::Services;
 use lockgate_engine_stream::stream::PossibleLoss;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
 
 use super::Partition;
-use super::replicas::Dormant;
 use crate::recovery::set_aside::Applied;
 
 const CURSORS: Limit = Limit {
@@ -80,46 +78,6 @@ impl Partition {
             self.replica.mover.deadline(),
         ];
         MonoTime::earliest(deadlines)
-    }
-
-    /// What it reports as a [dormant](super::replicas::PartitionTable) partition. `None`: it has more to report, or
-    /// something to do.
-    pub(super) fn dormancy(&self) -> Option<Dormant> {
-        let Self { replica, log, files, state, .. } = self;
-        let is_plain = replica.topic().is_some_and(|topic| topic.kind != TopicKind::Cache && !topic.is_system())
-            && replica.is_serving()
-            && !replica.has_peers()
-            && !replica.is_unsettled()
-            && replica.durability.sync_interval_ms().is_none();
-        let is_empty = || log.start() == log.end() && self.size_bytes() == 0 && log.tail_bytes() == 0;
-        let is_idle = || {
-            self.has_no_requests()
-                && !self.has_runnable_service()
-                && !self.readers.is_runnable()
-                && files.has_nothing_planned()
-                && !files.is_busy()
-                && !files.is_flush_requested()
-                && !state.stream.has_expiring_entries()
-                && state
-                    .work
-                    .policy_ttls
-                    .as_ref()
-                    .zip(replica.topic())
-                    .is_none_or(|(ttls, topic)| !ttls.is_in_doubt(topic))
-        };
-        let is_healthy = || {
-            files.error().is_none()
-                && files.compactor.error.is_none()
-                && !files.checkpoints.is_behind_base()
-                && !self.needs_restart()
-                && self.damaged_places().0 == 0
-                && !self.is_retention_held()
-                && self.archiver.as_ref().is_none_or(|archiver| archiver.error().is_none())
-        };
-        (is_plain && is_empty() && is_idle() && is_healthy()).then(|| Dormant {
-            workers: self.service.as_ref().and_then(Services::work_groups).map_or(0, WorkGroups::workers),
-            has_readers: !self.readers.is_empty(),
-        })
     }
 
     /// Whether no write is waiting for its response.
@@ -229,6 +187,16 @@ impl Partition {
         self.log.bytes_from(self.log.start()) + self.state.data_bytes()
     }
 
+    /// The size that counts as its topic's growth. Up to a segment beyond the retention comes and goes.
+    pub fn lasting_bytes(&self) -> u64 {
+        let retention = self
+            .replica
+            .topic()
+            .filter(|topic| topic.kind == TopicKind::Stream && topic.config.cleanup != Cleanup::Compact)
+            .and_then(|topic| topic.config.retention_bytes.filter(|_| topic.config.mirror.is_none()));
+        self.retained_bytes().min(self.size_bytes()).min(retention.unwrap_or(u64::MAX))
+    }
+
     /// Adds this replica to the gauges of its shard and its topic.
     pub(crate) fn gauge(&self, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
         self.service.iter().for_each(|service| service.gauge(&self.state, shard, topic));
@@ -241,14 +209,12 @@ impl Partition {
         }
     }
 
-    /// Adds this replica's size, and the backlogs that its service knows.
-    pub fn sample(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, sample: &mut Sample) {
+    /// Adds the backlogs that its service knows, and its size unless the table has that.
+    pub(super) fn sample(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, sample: &mut Sample) {
         let bytes = self.size_bytes();
         sample.is_partial |= self.replica.is_opening() && bytes > 0;
-        if bytes > 0 {
-            let size = sample.sizes.entry(self.id.topic).or_default();
-            size.replica_bytes += bytes;
-            size.led_bytes += if self.replica.is_serving() { bytes } else { 0 };
+        if bytes > 0 && self.dormant.is_none() {
+            sample.add_size(self.id.topic, bytes, self.replica.is_serving());
         }
         if self.replica.is_serving()
             && self.state.stream.transactions.has_producers()

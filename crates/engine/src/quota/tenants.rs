@@ -88,7 +88,8 @@ impl TenantAccounts {
     fn measure_sizes(&mut self, replicas: &Replicas, is_reachable: impl Fn(NodeId) -> bool) {
         self.accounts.values_mut().for_each(|account| account.own.stored_bytes = 0);
         // Each replica counts its part of the partition, so that a change of leaders counts nothing twice.
-        for partition in replicas.partitions.awake() {
+        let dormant = replicas.partitions.dormant_with_data().filter_map(|(id, _)| replicas.partitions.get(&id));
+        for partition in replicas.partitions.awake().chain(dormant) {
             if let Some((assignment, topic)) = partition.replica.placed.as_ref().filter(|(_, topic)| !topic.is_system())
                 && let Some(account) = tenant_of(&topic.name).and_then(|name| self.accounts.get_mut(name))
             {

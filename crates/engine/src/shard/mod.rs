@@ -495,7 +495,7 @@ impl Shard {
     pub fn check_invariants(&self) {
         self.core.raft.check_invariants();
         self.store.check_invariants(&self.core.env, &self.core.raft);
-        self.core.replicas.check_invariants();
+        self.core.replicas.check_invariants(&self.core.raft);
     }
 
     fn is_peer(&self, connection: ConnectionId) -> bool {

@@ -9,6 +9,7 @@ use lockgate_engine_base::api::{NodeRequest, Response, SessionKey};
 use lockgate_engine_base::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use lockgate_engine_base::memory::pools::Pool;
 use lockgate_engine_metadata::wanted_replicas;
+use lockgate_engine_partition::partition::replicas::dormancy;
 use lockgate_wire::proto::Severity;
 use lockgate_wire::{ConnectionId, MonoTime, WallMs, proto};
 
@@ -103,7 +104,7 @@ impl Shard {
         let raft = &mut self.core.raft;
         let mut sample = Sample { resources, max_series: env.node.limits.max_series as usize, ..Sample::default() };
         if !self.shutdown.has_begun() {
-            self.core.replicas.partitions.observe_each(|partition| partition.sample(env, outbox, raft, &mut sample));
+            dormancy::sample(env, outbox, raft, &mut self.core.replicas, &mut sample);
         }
         sample.leaderless =
             self.core.replicas.health().awaiting_leader(&self.core.router.leaders).map(|id| id.topic).collect();

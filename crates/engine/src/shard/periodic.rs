@@ -7,7 +7,7 @@ use lockgate_engine_base::api::mesh::{Message, ViewLease};
 use lockgate_engine_base::config::placement::METADATA_SHARD;
 use lockgate_engine_base::memory::pools::{Pool, Resource};
 use lockgate_engine_metadata::{Leadership, Metadata};
-use lockgate_engine_partition::partition::replicas::contradiction;
+use lockgate_engine_partition::partition::replicas::{contradiction, dormancy};
 use lockgate_storage::reserve::ReserveStatus;
 use lockgate_wire::{NodeId, proto};
 
@@ -32,6 +32,7 @@ impl Shard {
     pub(super) fn measure_disk(&mut self, capacity_bytes: u64, free_bytes: u64, reserve: ReserveStatus) {
         let Core { env, replicas, .. } = &mut self.core;
         env.disks.uses_reserve = reserve.is_short;
+        dormancy::wake_under_pressure(env, replicas);
         let (usage, volume) = self.status.resources.measure(env, replicas, capacity_bytes, free_bytes, reserve);
         self.notify(METADATA_SHARD, Message::Usage(usage));
         self.core.outbox.send(METADATA_SHARD, Message::Volume(volume));
@@ -136,6 +137,7 @@ impl Shard {
             && let Some(tenants) = quotas.tick(quota::Context { env, outbox, sessions }, replicas, peers.as_mut())
         {
             env.tenants = tenants;
+            dormancy::wake_under_pressure(env, replicas);
         }
         if quotas.has_turns() {
             self.intake.release_deferred(&mut self.core.intake());

@@ -7,7 +7,9 @@ use lockgate_engine_base::runtime::Env;
 use lockgate_engine_cluster::cluster::Peers;
 use lockgate_engine_cluster::routing::Router;
 use lockgate_engine_metadata::{Metadata, advance_replacement};
-use lockgate_engine_partition::partition::replicas::{CatchUp, LagWatch, LeaderWatch, LeaseWatch, contradiction};
+use lockgate_engine_partition::partition::replicas::{
+    CatchUp, LagWatch, LeaderWatch, LeaseWatch, contradiction, dormancy,
+};
 use lockgate_wire::MonoTime;
 
 use super::cluster_status::ClusterStatus;
@@ -47,6 +49,7 @@ impl ReplicaWatch {
         is_ready: bool,
     ) -> Option<ShardHealth> {
         let now = cx.env.now.mono;
+        dormancy::follow_woken(cx.env, cx.raft, cx.replicas);
         if self.deadline(cx.env).is_none_or(|at| at > now) {
             return None;
         }
@@ -54,9 +57,14 @@ impl ReplicaWatch {
         // A node can announce leaderships and fail before a link to it is up. No link then goes down.
         let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
         gone.for_each(|node| router.leaders.lost_if_leading(node));
+        if peers.slow_links().next().is_some() {
+            dormancy::wake_replicated_leaders(cx.replicas);
+        } else {
+            dormancy::follow_quiesced(cx.env, cx.raft, cx.replicas, &router.leaders);
+        }
         let health = cx.replicas.health();
-        let leaderless = health.resignations(cx.raft, |id| router.leaders.of(id).is_none());
-        let all = || health.resignations(cx.raft, |_| true);
+        let leaderless = health.leaderless_resignations(cx.raft, &router.leaders);
+        let all = || health.resignations(cx.raft);
         router.resignations.announce((cx.env, cx.outbox), peers, leaderless, all);
         // A starting node reports what it waits for, and a failed journal its consequences.
         if is_ready && cx.raft.poison().is_none() {

@@ -1,8 +1,6 @@
 //! The division of memory and the measurement of disk space.
 
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::features::ISOLATION;
-use lockgate_catalog::settings::Cleanup;
 use lockgate_engine_base::api::mesh::VolumeUse;
 use lockgate_engine_base::api::output::{Level, Output};
 use lockgate_engine_base::config::limits::CATCH_UP_READS;
@@ -91,15 +89,10 @@ impl Resources {
         let checkpoint_bytes = replicas.partitions.awake().map(|one| one.state_bytes()).max().unwrap_or(0);
         let mut volume =
             VolumeUse { capacity_bytes, free_bytes, reserve, topics: Default::default(), checkpoint_bytes };
-        for partition in replicas.partitions.awake().filter(|partition| partition.size_bytes() > 0) {
-            // Up to a segment beyond the retention comes and goes, and is no growth.
-            let retention = partition
-                .replica
-                .topic()
-                .filter(|topic| topic.kind == TopicKind::Stream && topic.config.cleanup != Cleanup::Compact)
-                .and_then(|topic| topic.config.retention_bytes.filter(|_| topic.config.mirror.is_none()));
-            *volume.topics.entry(partition.id.topic).or_default() +=
-                partition.retained_bytes().min(partition.size_bytes()).min(retention.unwrap_or(u64::MAX));
+        let awake = replicas.partitions.awake().filter(|partition| partition.size_bytes() > 0);
+        let dormant = replicas.partitions.dormant_with_data().map(|(id, dormant)| (id, dormant.lasting_bytes));
+        for (id, bytes) in dormant.chain(awake.map(|partition| (partition.id, partition.lasting_bytes()))) {
+            *volume.topics.entry(id.topic).or_default() += bytes;
         }
         (usage, volume)
     }

@@ -103,6 +103,8 @@ pub struct Sample {
     pub unmeasured: u64,
     /// The work groups of the partitions that the shard leads.
     pub queues: BTreeMap<GroupTopic, QueueDepth>,
+    /// The topics that `queues` lacks because they are dormant, and more than `max_series`.
+    pub omitted_queues: u64,
     /// The topics with an open transaction in a partition that the shard leads.
     pub transactions: BTreeMap<TopicId, OpenTransactions>,
     /// The transactions that the shard coordinates.
@@ -117,6 +119,14 @@ pub struct Sample {
     pub nodes: u32,
     /// Only topics that are not empty.
     pub sizes: BTreeMap<TopicId, TopicSize>,
+}
+
+impl Sample {
+    pub fn add_size(&mut self, topic: TopicId, bytes: u64, is_leader: bool) {
+        let size = self.sizes.entry(topic).or_default();
+        size.replica_bytes += bytes;
+        size.led_bytes += if is_leader { bytes } else { 0 };
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]

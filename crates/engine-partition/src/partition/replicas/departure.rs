@@ -99,7 +99,7 @@ impl Replicas {
 
     /// Transfers every leadership that another replica is willing to take.
     pub fn shed_leaderships(&self, raft: &mut Raft) {
-        let led = self.partitions.awake().filter(|partition| partition.replica.is_serving());
+        let led = self.partitions.values().filter(|partition| partition.replica.is_serving());
         led.for_each(|partition| raft.shed_leadership(partition.replica.group, |_| true));
     }
 

@@ -12,6 +12,7 @@ use lockgate_engine_base::config::limits::{
 };
 use lockgate_engine_base::config::placement::METADATA_SHARD;
 use lockgate_engine_base::runtime::{Env, Leaders, Outbox, Raft};
+use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId, Term};
 use rustc_hash::FxHashMap;
 
@@ -54,8 +55,8 @@ impl<'a> Health<'a> {
         metrics.partition.count = self.partitions.len() as u64;
         metrics.partition.unsynced = count(Partition::needs_restart);
         metrics.replication.set_aside = self.set_aside.count() as u64;
-        metrics.partition.serving =
-            count(|partition| partition.replica.is_serving()) + self.partitions.dormant_count() as u64;
+        let dormant = self.partitions.dormant_totals();
+        metrics.partition.serving = count(|partition| partition.replica.is_serving()) + dormant.leaders;
         metrics.partition.failed = count(|partition| partition.replica.is_failed());
         metrics.partition.leaderless = self.leaderless(leaders).count() as u64;
         metrics.logs.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
@@ -74,10 +75,11 @@ impl<'a> Health<'a> {
             }
         } else {
             partitions.clone().for_each(|partition| partition.gauge(metrics, &mut unreported));
-            metrics.work.gauges.members += self.partitions.dormant_workers();
+            metrics.work.gauges.members += dormant.workers;
         }
         metrics.topics = topics;
-        (metrics.replication.in_sync, metrics.replication.lagging, metrics.replication.lag_entries) = (0, 0, 0);
+        metrics.replication.in_sync = dormant.followers;
+        (metrics.replication.lagging, metrics.replication.lag_entries) = (0, 0);
         let led = partitions.filter(|partition| partition.replica.is_serving()).filter_map(|p| view.assignment(p.id));
         let led = led.map(|one| {
             (
@@ -172,7 +174,14 @@ impl<'a> Health<'a> {
                 (partition.segment_wait_ms(env) >= JOURNAL_STALL_MS).then(|| "its segment writes are stalled".into())
             }),
         };
-        let mut affected = self.partitions.values().filter_map(|partition| Some((partition.id, cause(partition)?)));
+        // Only a fault of the whole shard affects a dormant partition.
+        let is_shard_wide = is_stalled
+            || raft.poison().is_some()
+            || raft.space_error(env, JournalKind::Synced, Purpose::Publish).is_some()
+            || env.disks.is_short(env);
+        let all = is_shard_wide.then(|| self.partitions.values()).into_iter().flatten();
+        let candidates = all.chain((!is_shard_wide).then(|| self.partitions.awake()).into_iter().flatten());
+        let mut affected = candidates.filter_map(|partition| Some((partition.id, cause(partition)?)));
         let (id, cause) = affected.next()?;
         let shard = env.shard;
         let count = affected.count() + 1;
@@ -242,11 +251,14 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// The selected replicated partitions that are not led here, each with the last term in which it may have been.
-    pub fn resignations(&self, raft: &Raft, selects: impl Fn(PartitionId) -> bool) -> Vec<(PartitionId, Term)> {
-        let term = |one: &Partition| raft.host.status(one.replica.group).map_or(one.state.term, |status| status.term);
-        let others = self.partitions.awake().filter(|one| one.leads_in().is_none() && one.replica.has_peers());
-        others.filter(|one| selects(one.id)).map(|one| (one.id, term(one))).collect()
+    /// The replicated partitions that are not led here, each with the last term in which it may have been.
+    pub fn resignations(&self, raft: &Raft) -> Vec<(PartitionId, Term)> {
+        self.partitions.values().filter_map(|one| resignation(raft, one)).collect()
+    }
+
+    /// Those of them that have no known leader.
+    pub fn leaderless_resignations(&self, raft: &Raft, leaders: &Leaders) -> Vec<(PartitionId, Term)> {
+        self.leaderless(leaders).filter_map(|one| resignation(raft, one)).collect()
     }
 
     /// Partitions that lack only a leader. Failed ones are reported separately.
@@ -255,6 +267,11 @@ impl<'a> Health<'a> {
             .filter(|partition| !partition.replica.is_failed() && !partition.replica.is_opening())
             .map(|p| p.id)
     }
+}
+
+fn resignation(raft: &Raft, partition: &Partition) -> Option<(PartitionId, Term)> {
+    let term = || raft.host.status(partition.replica.group).map_or(partition.state.term, |status| status.term);
+    (partition.leads_in().is_none() && partition.replica.has_peers()).then(|| (partition.id, term()))
 }
 
 pub(super) fn of_topic(view: &ClusterView, id: PartitionId) -> String {

@@ -3,6 +3,7 @@
 mod assignment;
 pub mod contradiction;
 mod departure;
+pub mod dormancy;
 mod doubts;
 mod follower_watch;
 mod health;
@@ -40,7 +41,6 @@ pub use self::health::{CatchUp, LeaderWatch};
 pub use self::lag::LagWatch;
 pub use self::lease::LeaseWatch;
 use self::schedule::Schedule;
-pub(super) use self::table::Dormant;
 pub use self::table::PartitionTable;
 pub use self::usage::UsageMeter;
 use super::snapshot_transfer::TransferScheduler;
@@ -110,9 +110,9 @@ impl Replicas {
         self.wake(|_| true);
     }
 
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, raft: &Raft) {
         self.partitions.values().for_each(Partition::check_invariants);
-        self.partitions.check_invariants();
+        self.partitions.check_invariants(raft);
     }
 
     pub fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
@@ -369,8 +369,8 @@ impl Replicas {
         let mut dirty = std::mem::take(&mut self.schedule.dirty);
         dirty.retain(|&id| {
             let Some(mut partition) = self.partitions.get(&id) else { return false };
-            if partition.schedule.is_quiet() && !partition.has_work(raft) {
-                self.partitions.try_dormancy(id);
+            if partition.schedule.is_quiet() && !partition.replica.has_peers() {
+                self.partitions.try_dormancy(env, raft, id);
                 partition = self.partitions.get(&id).expect("it stays in the table");
             }
             self.schedule.set_due(id, partition.deadline(env.now.mono));

@@ -116,6 +116,11 @@ impl Schedule {
         }
     }
 
+    /// Keeps an earlier time.
+    pub(super) fn set_due_by(&mut self, id: PartitionId, at: MonoTime) {
+        self.set_due(id, Some(self.due_of.get(&id).map_or(at, |due| at.min(*due))));
+    }
+
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         self.due.first().map(|(at, _)| *at)
     }

@@ -39,6 +39,13 @@ impl UsageMeter {
                 });
             }
         }
+        all.extend(replicas.partitions.dormant_with_data().map(|(id, dormant)| proto::ReplicaUsage {
+            topic_id: id.topic.0,
+            partition: id.partition,
+            size_bytes: dormant.size_bytes,
+            ..proto::ReplicaUsage::default()
+        }));
+        all.sort_by_key(|usage| (usage.topic_id, usage.partition));
         all
     }
 }

@@ -31,7 +31,7 @@ impl Backlogs {
             lags.extend(sample.lags.iter().map(|(key, lag)| (key, *lag)));
             sample.queues.iter().for_each(|(key, depth)| queues.entry(key).or_default().add(depth));
             sample.transactions.iter().for_each(|(topic, open)| transactions.entry(*topic).or_default().add(open));
-            (max, unmeasured) = (max.max(sample.max_series), unmeasured + sample.unmeasured);
+            (max, unmeasured) = (max.max(sample.max_series), unmeasured + sample.unmeasured + sample.omitted_queues);
         }
         let omitted: usize =
             [lags.len(), queues.len(), transactions.len()].iter().map(|len| len.saturating_sub(max)).sum();
