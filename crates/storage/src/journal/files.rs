@@ -181,6 +181,10 @@ impl Files {
         self.in_use.len()
     }
 
+    pub(super) fn needed_bytes(&self) -> u64 {
+        self.in_use.iter().filter(|file| file.sequence >= self.needed).map(|file| file.bytes).sum()
+    }
+
     /// Adds this many bytes to the configured limit; 0 ends the extension.
     pub(super) fn extend(&mut self, bytes: u64) {
         self.is_extended = bytes > 0;

@@ -7,6 +7,7 @@
 mod invariants;
 mod large;
 mod preallocation;
+mod unsynced;
 
 use std::collections::VecDeque;
 
@@ -15,6 +16,7 @@ use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
 use self::large::LargeFiles;
+use self::unsynced::{Dirty, InFlight};
 use super::express::Express;
 use super::files::{Files, Purpose};
 use super::format::{self, BLOCK_BYTES, FLAG_END, FLAG_MARK, FileHeader, WRITE_HEADER_BYTES, WriteHeader};
@@ -23,29 +25,7 @@ use super::outcome::{AppendRefused, JournalCounters, Poison};
 use super::recovery::{Current, Free};
 use super::zero_fill::ZeroFill;
 use super::{Draft, JournalConfig, JournalKind, JournalWrite, OpenFile, Position, Sequence};
-use crate::disk::{DiskResult, FileOp, Path};
-
-#[derive(Debug)]
-pub(super) struct InFlight {
-    path: Path,
-    last: u64,
-    records: u64,
-    bytes: u64,
-    opened: bool,
-    sync: bool,
-    end: bool,
-    /// The oldest needed file that it declares.
-    declares: u64,
-}
-
-/// A file with written records that no sync has covered yet (buffered journals).
-#[derive(Debug)]
-struct Dirty {
-    path: Path,
-    last: u64,
-    /// The oldest needed file that its newest write declares.
-    declares: u64,
-}
+use crate::disk::{DiskResult, FileOp};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ending {
@@ -88,6 +68,8 @@ pub struct JournalWriter {
     recycling_failed: bool,
     next_free: u64,
     large: LargeFiles,
+    /// The current file [ends early](Self::roll), once the next one is ready.
+    is_rolling: bool,
     /// The next file while a file worker has it.
     preparing: Option<Free>,
     /// Set while the next file may get more zeros.
@@ -141,6 +123,7 @@ impl JournalWriter {
             recycling_failed: false,
             next_free: position.next_free,
             large: LargeFiles::default(),
+            is_rolling: false,
             preparing: None,
             zero_fill: None,
             retry_prepare_at: None,
@@ -214,7 +197,7 @@ impl JournalWriter {
         if length > self.write_capacity() || (count == 0 && !end && !mark) {
             return None;
         }
-        let open = if self.fits(length) { None } else { Some(self.open_file()?) };
+        let open = if self.fits(length) && !self.is_roll_due() { None } else { Some(self.open_file()?) };
         Some(self.plan(count, end, open))
     }
 
@@ -304,6 +287,7 @@ impl JournalWriter {
         self.file = Some(Current { sequence, path, epoch, bytes, offset: BLOCK_BYTES as u64, chain });
         self.last_file = None;
         self.next_file += 1;
+        self.end_roll();
         Some(OpenFile { free, header: header_bytes.into() })
     }
 
@@ -492,6 +476,11 @@ impl JournalWriter {
     /// How many files hold the journal.
     pub fn files(&self) -> usize {
         self.files.len()
+    }
+
+    /// The size of the files that a restart would read.
+    pub fn replay_bytes(&self) -> u64 {
+        self.files.needed_bytes()
     }
 
     /// The number of the file that is written, or will be.

@@ -29,7 +29,8 @@ impl JournalWriter {
             None if self.needs_last_resort() => true,
             None => {
                 let is_far_from_limit = self.files.left_for(Purpose::Publish).is_some_and(|files| files >= 2);
-                self.config.allocates_on_demand && self.file.is_none() && (is_far_from_limit || self.is_full())
+                let is_first = self.file.is_none() || self.is_rolling;
+                self.config.allocates_on_demand && is_first && (is_far_from_limit || self.is_full())
             }
         }
     }
@@ -44,6 +45,7 @@ impl JournalWriter {
         let used = self.counters.bytes + self.pending_bytes as u64;
         self.config.allocates_on_demand
             && !self.is_full()
+            && !self.is_rolling
             && used < self.config.smallest_file_bytes() / DEMAND_PART
             && self.file.as_ref().is_some_and(|file| file.left() >= file.bytes / 2)
     }
@@ -60,6 +62,45 @@ impl JournalWriter {
     /// Reclaims every file before the newest one, and keeps enough of them for `bytes` of further records.
     pub fn reclaim_early(&mut self, bytes: u64) {
         self.files.reclaim_early(bytes);
+    }
+
+    /// Ends the current file, and then reclaims it with all earlier ones. Recovery reads whole files, so on demand the
+    /// next one is small. Near the limit, or without space for that file, the current one stays.
+    pub fn roll(&mut self) {
+        self.is_rolling = true;
+        self.advance_roll();
+    }
+
+    fn advance_roll(&mut self) {
+        if !self.is_rolling {
+            return;
+        }
+        let is_far_from_limit = self.files.left_for(Purpose::Publish).is_some_and(|files| files >= 2);
+        if !is_far_from_limit || self.is_full() || self.required_file_bytes().is_some() {
+            self.end_roll();
+            self.adopt_spare();
+        } else if self.is_roll_due() {
+            self.mark_at = Some(self.clock);
+        } else if let Some(free) = self.free.take() {
+            self.zero_fill = None;
+            self.spares.push(free);
+        }
+    }
+
+    /// Whether the next write opens a file although the current one has space.
+    #[inline]
+    pub(super) fn is_roll_due(&self) -> bool {
+        self.is_rolling && self.free.as_ref().is_some_and(|free| self.suits_roll(free))
+    }
+
+    fn suits_roll(&self, next: &Free) -> bool {
+        !self.config.allocates_on_demand || next.bytes <= self.config.smallest_file_bytes()
+    }
+
+    pub(super) fn end_roll(&mut self) {
+        if std::mem::take(&mut self.is_rolling) {
+            self.files.reclaim_early(self.config.max_bytes);
+        }
     }
 
     /// Whether one more file may be created: beyond the limit only if the next write does not fit in the newest one.
@@ -102,8 +143,8 @@ impl JournalWriter {
         let path = self.name_free();
         self.preparing = Some(Free { path: path.clone(), reused: false, bytes });
         let needs_zeros = self.config.kind == JournalKind::Synced && !self.has_large_writes();
-        // The first file delays no write by being filled at once.
-        let written = (needs_zeros && self.file.is_none()) || self.needs_last_resort();
+        // The first file, or that of a quiet journal, delays no write by being filled at once.
+        let written = (needs_zeros && (self.file.is_none() || self.is_rolling)) || self.needs_last_resort();
         self.zero_fill = (needs_zeros && !written).then(ZeroFill::default);
         Some(FileOp::Zero { path, bytes, written })
     }
@@ -131,14 +172,19 @@ impl JournalWriter {
                 self.poison = self.poison.take().or(Some(error.into()));
             }
         }
+        self.advance_roll();
     }
 
     /// Makes a spare file the next one, if none is ready.
     fn adopt_spare(&mut self) -> bool {
         let required = self.required_file_bytes().unwrap_or(0);
         let may = self.free.is_none() && self.preparing.is_none() && self.may_prepare();
-        let Some(spare) = self.spares.pop_if(|spare| may && required <= spare.bytes) else { return false };
-        (self.free, self.retry_prepare_at) = (Some(spare), None);
+        let suits = |spare: &Free| required <= spare.bytes && (!self.is_rolling || self.suits_roll(spare));
+        if !may || !self.spares.last().is_some_and(suits) {
+            return false;
+        }
+        (self.free, self.retry_prepare_at) = (self.spares.pop(), None);
+        self.advance_roll();
         true
     }
 
@@ -182,6 +228,7 @@ impl JournalWriter {
             }
             Err(error) => self.poison = self.poison.take().or(Some(error.into())),
         }
+        self.advance_roll();
     }
 
     /// Whether records do not fit in the current file and wait for the preallocation of the next. A full disk is
