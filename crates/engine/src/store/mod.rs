@@ -7,6 +7,7 @@ mod journal_end;
 mod journals;
 mod reclaim;
 mod recovery_check;
+mod replay;
 pub(crate) mod scheduler;
 mod scrub;
 mod sharing;

@@ -23,6 +23,7 @@ use lockgate_wire::{GroupId, MonoTime};
 
 use super::extension::Extension;
 use super::journals::JournalIo;
+use super::replay::ReplayBound;
 use super::{JOURNALS, bound_impairments};
 
 /// How long bulk publishes stay held after a long checkpoint. Its files are released one by one.
@@ -45,6 +46,7 @@ pub(crate) struct Reclaimer {
     next_size_warning: MonoTime,
     decisions: [Option<Decision>; 2],
     extension: Extension,
+    replay: ReplayBound,
 }
 
 /// Why a journal's oldest file is still needed.
@@ -74,6 +76,7 @@ impl Reclaimer {
         let now = env.now.mono;
         JOURNALS.into_iter().for_each(|kind| self.release(raft, kind));
         self.follow_states(env, raft, replicas);
+        self.replay.run(env, raft, replicas);
         self.extension.review(now, raft);
         let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(env, raft).next()).flatten();
         if let Some(message) = at_bound {

@@ -47,6 +47,11 @@ impl Segments {
         self.segments.iter().take(self.segments.len() - usize::from(is_active))
     }
 
+    /// The size of the segment that takes appends; 0 if the next append starts one.
+    pub fn active_bytes(&self) -> u64 {
+        self.segments.back().filter(|last| !last.sealed && self.closed != Some(last.base)).map_or(0, |last| last.bytes)
+    }
+
     /// Closes the last segment if it is due to roll by age. Call it only between entries.
     pub fn close_if_old(&mut self, now: WallMs) {
         let since = self.segments.back().and_then(|last| last.first_append_time);

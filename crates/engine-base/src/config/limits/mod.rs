@@ -71,6 +71,8 @@ pub struct Limits {
     pub catch_up_bytes_per_shard: u32,
     /// A rolled segment is synced and sealed after this long, when the kernel has written most of it back by itself.
     pub seal_after_ms: u64,
+    /// A journal that has written little for this long is checkpointed.
+    pub quiet_period_ms: u64,
     /// The bytes that a shard's compaction reads and writes per second.
     pub compaction_bytes_per_second: u64,
     /// The memory of the key maps of all shards.
@@ -195,6 +197,7 @@ impl Default for Limits {
             recent_records: None,
             catch_up_bytes_per_shard: 64 << 20,
             seal_after_ms: 30_000,
+            quiet_period_ms: 10_000,
             compaction_bytes_per_second: 64 << 20,
             compaction_memory_bytes: 384 << 20,
             backup: Default::default(),

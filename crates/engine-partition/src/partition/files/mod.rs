@@ -297,6 +297,11 @@ impl Files {
             Done::CompactionStep => self.compactor.stepped(env, outbox, replica.partition, log),
             Done::CheckpointStep => {
                 let base = self.checkpoints.stepped(env, outbox, raft, &mut self.background, replica.partition, log);
+                // All segments were just synced, so their seals need not wait for a write-back.
+                if base.is_some() && !replica.is_failed() {
+                    self.segments.is_urgent |=
+                        self.compactor.early_close.checkpointed(log) || log.segments.has_rolled();
+                }
                 return base.map(FileEvent::Durable);
             }
         }

@@ -1,0 +1,100 @@
+//! Bounds what a restart reads from the journals, by reclaiming their files before their limit requires that.
+//!
+//! All shards of a node together replay about `journal.max_bytes`. After a burst, or under a light load, a journal also
+//! ends its current file, so that it keeps little more than its recent records. Both wait until the records outweigh
+//! the checkpoints that replace them.
+
+use lockgate_engine_base::config::limits::{STATE_ENTRIES_DIVISOR, STATE_ENTRY_BYTES_PER_PARTITION, STATE_ENTRY_FILES};
+use lockgate_engine_base::runtime::{Env, Raft, journal_slot};
+use lockgate_engine_partition::partition::Partition;
+use lockgate_engine_partition::partition::replicas::Replicas;
+use lockgate_storage::journal::JournalKind;
+use lockgate_wire::MonoTime;
+
+use super::JOURNALS;
+
+const CHECK_EVERY_MS: u64 = 250;
+/// A journal is quiet if it has written at most 1/N of its backlog in one period.
+const QUIET_DIVISOR: u64 = 8;
+/// A quiet journal waits for this many bytes for each partition that may need a checkpoint…
+const QUIET_BYTES_PER_PARTITION: u64 = 128 << 10;
+/// …and every journal for more than it may carry forward for a partition. Otherwise carrying would never end.
+const CARRIED_BYTES_PER_PARTITION: u64 = 8 << 10;
+
+/// Decides when a shard's journals are reclaimed early.
+#[derive(Default, Debug)]
+pub(super) struct ReplayBound {
+    next_check: MonoTime,
+    period_end: MonoTime,
+    journals: [Growth; 2],
+}
+
+/// What a journal has written, by its counter of bytes.
+#[derive(Clone, Copy, Default, Debug)]
+struct Growth {
+    /// The counter at the last early reclamation. `None`: the files of the previous process count too.
+    reclaimed_at: Option<u64>,
+    period_start: u64,
+}
+
+impl ReplayBound {
+    #[inline]
+    pub(super) fn run(&mut self, env: &Env, raft: &mut Raft, replicas: &Replicas) {
+        if self.next_check <= env.now.mono {
+            self.check(env, raft, replicas);
+        }
+    }
+
+    #[cold]
+    fn check(&mut self, env: &Env, raft: &mut Raft, replicas: &Replicas) {
+        let now = env.now.mono;
+        self.next_check = now.plus_ms(CHECK_EVERY_MS);
+        let is_first = self.period_end == MonoTime::default();
+        let ends_period = self.period_end <= now;
+        if ends_period {
+            self.period_end = now.plus_ms(env.node.limits.quiet_period_ms);
+        }
+        for kind in JOURNALS {
+            let growth = &mut self.journals[journal_slot(kind)];
+            let written = raft.journals.get(kind).counters().bytes;
+            let recent = ends_period.then(|| written - std::mem::replace(&mut growth.period_start, written));
+            if growth.reclaim(env, raft, replicas, kind, recent.filter(|_| !is_first)) {
+                growth.reclaimed_at = Some(written);
+            }
+        }
+    }
+}
+
+impl Growth {
+    /// `recent` is what the journal has written in the period that ends now. Returns whether it has started.
+    fn reclaim(self, env: &Env, raft: &mut Raft, replicas: &Replicas, kind: JournalKind, recent: Option<u64>) -> bool {
+        let journal = raft.journals.get(kind);
+        let config = &env.node.journal;
+        let backlog =
+            journal.replay_bytes().min(self.reclaimed_at.map_or(u64::MAX, |at| journal.counters().bytes - at));
+        let share = (config.max_bytes / u64::from(env.node.shards)).max(STATE_ENTRY_FILES * config.file_bytes);
+        // The smallest file is a little larger than one write.
+        let smallest = u64::from(config.max_write_bytes) / 4 * 5;
+        let is_quiet = backlog > smallest && recent.is_some_and(|bytes| bytes <= backlog / QUIET_DIVISOR);
+        let is_long = backlog > share;
+        let is_blocked = || replicas.may_have_lost_data(raft) || env.is_stopping || env.disks.is_short(env);
+        if !(is_quiet || is_long) || journal.needs_reclaim() || is_blocked() {
+            return false;
+        }
+        let per_partition = if is_quiet { QUIET_BYTES_PER_PARTITION } else { STATE_ENTRY_BYTES_PER_PARTITION };
+        let flushed = |one: &Partition| per_partition + one.state_bytes() / STATE_ENTRIES_DIVISOR;
+        let cost = replicas.partitions.awake().map(flushed).sum::<u64>()
+            + replicas.partitions.len() as u64 * CARRIED_BYTES_PER_PARTITION
+            + 2 * raft.host.uncommitted_tails_bytes();
+        if backlog < cost {
+            return false;
+        }
+        let journal = raft.journals.get_mut(kind);
+        if is_quiet {
+            journal.roll()
+        } else {
+            journal.reclaim_early(share.max(cost))
+        }
+        true
+    }
+}
