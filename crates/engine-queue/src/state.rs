@@ -3,6 +3,7 @@
 //! A backlog costs no memory: everything from `next` on is unsettled. Delays are not stored either, since they are in
 //! the records. The leader makes every decision, so applying needs neither settings nor a clock.
 
+mod delayed_runs;
 mod invariants;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use lockgate_engine_service::{Applying, Command, Items, Machine, PagedMap, encod
 use prost::{Enumeration, Message};
 use roaring::RoaringTreemap;
 
+use self::delayed_runs::DelayedRuns;
 use super::policy_ttls::PolicyTtls;
 
 /// Why a message is dead.
@@ -163,6 +165,9 @@ pub struct WorkChange {
     /// Whether these members are consumers. Needs the feature "consumer rosters".
     #[prost(btree_map = "fixed64, bool", tag = "23")]
     pub consumers: BTreeMap<u64, bool>,
+    /// The ends of new [`DelayedRuns`], by their starts. Needs "level 1".
+    #[prost(btree_map = "uint64, uint64", tag = "24")]
+    pub delayed_runs: BTreeMap<u64, u64>,
     /// It concerns all groups, and is the entry's only content. Needs the feature "policy changes".
     #[prost(message, optional, tag = "30")]
     pub policy_ttls: Option<PolicyTtls>,
@@ -219,6 +224,7 @@ pub struct Ledger {
     pub(crate) presence: Presence,
     /// The member ids of all consumers, or of none.
     pub(crate) consumers: PagedMap<u64, ()>,
+    pub(crate) delayed_runs: DelayedRuns,
 }
 
 impl Ledger {
@@ -243,6 +249,19 @@ impl Ledger {
     /// The number of unsettled messages from `from` to the log's end.
     pub fn unsettled(&self, from: u64, end: u64) -> u64 {
         self.open_len - self.open.range_cardinality(..from) + end.saturating_sub(self.progress.next.max(from))
+    }
+
+    /// The number of unsettled offsets in a range.
+    pub(crate) fn unsettled_in(&self, offsets: &Range<u64>) -> u64 {
+        self.open.range_cardinality(offsets.clone()) + offsets.end.saturating_sub(self.progress.next.max(offsets.start))
+    }
+
+    /// Runs that are settled stay until the next one is added.
+    fn add_delayed_runs(&mut self, added: &BTreeMap<u64, u64>) {
+        let mut runs = std::mem::take(&mut self.delayed_runs);
+        added.iter().for_each(|(start, end)| runs.insert(*start..*end));
+        runs.ends.retain(|start, end| self.next_unsettled(*start) < *end);
+        self.delayed_runs = runs;
     }
 
     /// The offset below which messages have to go so that `keep` unsettled ones remain.
@@ -327,7 +346,7 @@ impl Ledgers {
         self.by_id.keys().copied()
     }
 
-    /// The groups' items in a backup, which has no leases and no consumers.
+    /// The groups' items in a backup, which has no leases, consumers or delayed runs.
     pub fn export(&self) -> impl Iterator<Item = LedgerItem> + use<> {
         self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
             let progress = Progress {
@@ -335,8 +354,8 @@ impl Ledgers {
                 sealed_version: 0,
                 ..ledger.progress
             };
-            let (leases, reservations, presence, consumers) = Default::default();
-            ledger_items(group, Ledger { progress, leases, reservations, presence, consumers, ..ledger })
+            let (leases, reservations, presence, consumers, delayed_runs) = Default::default();
+            ledger_items(group, Ledger { progress, leases, reservations, presence, consumers, delayed_runs, ..ledger })
         })
     }
 
@@ -422,6 +441,9 @@ impl Machine for Ledgers {
         for (start, end) in &change.dropped_ranges {
             ledger.progress.dropped += ledger.settle_range(*start..*end);
         }
+        if !change.delayed_runs.is_empty() {
+            ledger.add_delayed_runs(&change.delayed_runs);
+        }
         ledger.progress.horizon = change.horizon.unwrap_or(ledger.progress.horizon);
         ledger.priority_horizons.extend(&change.priority_horizons);
         ledger.presence = change.presence.unwrap_or(ledger.presence);
@@ -465,6 +487,8 @@ pub struct LedgerItem {
     presence: Option<Presence>,
     #[prost(fixed64, repeated, tag = "10")]
     consumers: Vec<u64>,
+    #[prost(btree_map = "uint64, uint64", tag = "11")]
+    delayed_runs: BTreeMap<u64, u64>,
     /// An item with it belongs to no group.
     #[prost(message, optional, tag = "15")]
     policy_ttls: Option<PolicyTtls>,
@@ -497,6 +521,8 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
         .map(move |part| LedgerItem { reservations: part.into_iter().collect(), ..item() });
     let consumers = in_parts(ledger.consumers.frozen().map(|(member, ())| member))
         .map(move |consumers| LedgerItem { consumers, ..item() });
+    let delayed_runs = in_parts(ledger.delayed_runs.ends.into_iter())
+        .map(move |part| LedgerItem { delayed_runs: part.into_iter().collect(), ..item() });
     let presence = Some(ledger.presence).filter(|presence| *presence != Presence::default());
     once(LedgerItem {
         progress: Some(ledger.progress),
@@ -510,6 +536,7 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
     .chain(errors)
     .chain(reservations)
     .chain(consumers)
+    .chain(delayed_runs)
 }
 
 fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
@@ -526,57 +553,10 @@ fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
     item.leases.into_iter().for_each(|(offset, lease)| ledger.leases.insert(offset, lease));
     item.reservations.into_iter().for_each(|(member, end)| ledger.reservations.insert(member, end));
     item.consumers.into_iter().for_each(|member| ledger.consumers.insert(member, ()));
+    item.delayed_runs.into_iter().for_each(|(start, end)| ledger.delayed_runs.insert(start..end.max(start)));
     item.errors.into_iter().for_each(|(offset, text)| ledger.errors.insert(offset, text.into()));
     Some(())
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[test]
-    fn a_snapshot_keeps_horizons_and_consumers_and_a_backup_only_the_horizons() {
-        let mut ledgers = Ledgers::default();
-        let presence = Presence { has_consumers: true, sole: 7, is_armed: true };
-        let change = WorkChange {
-            priority_horizons: [(3, 9)].into(),
-            presence: Some(presence),
-            consumers: [(7, true)].into(),
-            ..WorkChange::default()
-        };
-        ledgers.apply(&change, Applying::default());
-        let restore = |items: Vec<LedgerItem>| {
-            let mut restored = Ledgers::default();
-            items.into_iter().for_each(|item| restored.restore(item).unwrap());
-            (restored.of(0).horizon(3), restored.of(0).presence, restored.of(0).consumers.len())
-        };
-        assert_eq!(restore(ledgers.snapshot().collect()), (9, presence, 1));
-        assert_eq!(restore(ledgers.export().collect()), (9, Presence::default(), 0));
-    }
-
-    proptest! {
-        #[test]
-        fn a_ledger_matches_a_set_of_unsettled_offsets(
-            steps in proptest::collection::vec((proptest::collection::vec(0..200_u64, 0..20), 0..60_u64), 0..12),
-        ) {
-            let (mut ledgers, mut model) = (Ledgers::default(), (0..200).collect::<BTreeSet<u64>>());
-            for (acked, drop_below) in steps {
-                model.retain(|offset| !acked.contains(offset) && *offset >= drop_below);
-                ledgers.apply(&WorkChange { acked, drop_below, ..WorkChange::default() }, Applying::default());
-                let ledger = ledgers.of(0);
-                for from in 0..200 {
-                    prop_assert_eq!(ledger.next_unsettled(from), model.range(from..).next().copied().unwrap_or(200));
-                    prop_assert_eq!(ledger.unsettled(from, 200), model.range(from..).count() as u64);
-                }
-                for keep in 1..=model.len() as u64 {
-                    prop_assert_eq!(model.range(ledger.start_of_last(keep, 200)..).count() as u64, keep);
-                }
-                prop_assert_eq!(ledger.progress.acked + ledger.progress.dropped, 200 - model.len() as u64);
-            }
-        }
-    }
-}
+mod tests;

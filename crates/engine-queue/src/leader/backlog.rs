@@ -20,6 +20,9 @@ pub(super) struct Backlog {
     pub(super) start: u64,
     /// Messages from here on have not been indexed.
     pub(super) indexed: u64,
+    /// The messages that the index has [passed over](super::delayed_runs). Those in no other set are in the timetable,
+    /// without a due time.
+    pub(super) unread: RoaringTreemap,
     /// The index has reached a limit, and waits for deliveries.
     pub(super) is_index_full: bool,
     /// That limit may hold until a ready message is delivered, whichever is first.
@@ -59,6 +62,11 @@ impl Backlog {
             (&self.blocked, MessageState::Blocked),
         ];
         sets.into_iter().find(|(set, _)| set.contains(offset)).map_or(MessageState::Ready, |(_, state)| state)
+    }
+
+    /// Every message below it has been read.
+    pub(super) fn read_end(&self) -> u64 {
+        self.unread.min().unwrap_or(self.indexed)
     }
 
     /// Forgets the index, after the ordering has changed.
@@ -234,8 +242,8 @@ impl Backlog {
         }
     }
 
-    fn sets(&mut self) -> [&mut RoaringTreemap; 8] {
-        let Self { delayed, timetable, blocked, taken, dead, fenced, returned, offered, .. } = self;
-        [delayed, &mut timetable.offsets, blocked, taken, dead, fenced, returned, offered]
+    fn sets(&mut self) -> [&mut RoaringTreemap; 9] {
+        let Self { delayed, timetable, blocked, taken, dead, fenced, returned, offered, unread, .. } = self;
+        [delayed, &mut timetable.offsets, blocked, taken, dead, fenced, returned, offered, unread]
     }
 }

@@ -41,6 +41,8 @@ pub(super) enum Decision {
     Error(Arc<str>),
     /// The offsets up to this one have no message: they are compacted, aborted or markers.
     Removed(u64),
+    /// The unsettled messages up to this offset were published with a delay.
+    DelayedRun(u64),
     /// Only records the lease clock.
     Tick,
 }
@@ -134,6 +136,7 @@ impl Changes {
                     Decision::Reservation(member) => drop(change.reservations.insert(member, offset)),
                     Decision::Fencing => change.fencing = offset,
                     Decision::Consumer(is_present) => drop(change.consumers.insert(offset, is_present)),
+                    Decision::DelayedRun(end) => drop(change.delayed_runs.insert(offset, end)),
                     Decision::Tick => {}
                     Decision::StartAt => change.start_at = offset,
                     Decision::DropBelow => change.drop_below = offset,

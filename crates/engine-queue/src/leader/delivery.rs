@@ -8,6 +8,7 @@ use lockgate_wire::batch::Record;
 use lockgate_wire::proto;
 
 use super::changes::Decision;
+use super::delayed_runs::{self, has_delay};
 use super::dispatcher::Dispatcher;
 use super::expansion::expansions_before;
 use super::hold::{HeldHead, is_held};
@@ -128,6 +129,9 @@ impl<'a, 'b> Round<'a, 'b> {
             while self.leased < STEP_LEASES && self.deliver().is_some() {}
             self.index();
             self.expire_behind_hold();
+            if self.examined == before && self.group.backlog.ready.len() < MAX_INDEXED {
+                self.read_skipped();
+            }
             let admitted = admit_due(self.group, self.cx);
             let is_at_bound = self.is_spent() || self.leased >= STEP_LEASES || admitted >= STEP_MESSAGES;
             if is_at_bound || (self.examined == before && admitted == 0) {
@@ -160,6 +164,7 @@ impl<'a, 'b> Round<'a, 'b> {
         let cache = Records::capacity(self.cx);
         let mut ready = group.backlog.ready.len();
         let mut blocked = group.backlog.blocked.len();
+        let mut run = delayed_runs::next_skippable(group, self.cx, group.backlog.indexed, end);
         loop {
             let group = &mut *self.group;
             let offset = self.ledger.next_unsettled(group.backlog.indexed);
@@ -180,6 +185,11 @@ impl<'a, 'b> Round<'a, 'b> {
             if offset >= end || is_full {
                 return;
             }
+            if let Some(reached) = run.take_if(|run| run.start <= offset) {
+                delayed_runs::skip(&mut group.backlog, self.ledger, offset..reached.end.max(offset));
+                run = delayed_runs::next_skippable(group, self.cx, group.backlog.indexed, end);
+                continue;
+            }
             let Some(batch) = self.batch(Stage::Index, offset) else { return };
             self.examined += 1;
             self.group.backlog.indexed = offset + 1;
@@ -188,6 +198,24 @@ impl<'a, 'b> Round<'a, 'b> {
                 Placed::Blocked => blocked += 1,
                 Placed::Elsewhere => {}
             }
+        }
+    }
+
+    /// Indexes the [delayed runs](delayed_runs) that were passed over.
+    fn read_skipped(&mut self) {
+        while let Some(offset) = self.group.backlog.unread.min()
+            && self.group.backlog.timers() < MAX_DELAYED
+            && let Some(batch) = self.batch(Stage::Skipped, offset)
+        {
+            self.examined += 1;
+            debug_assert!(batch.record(offset).is_none_or(has_delay), "message {offset} of a delayed run has no delay");
+            let backlog = &mut self.group.backlog;
+            backlog.unread.remove(offset);
+            // Its inherited lease may have ended meanwhile.
+            backlog.ready.remove(offset);
+            let indexed = backlog.indexed;
+            self.place(offset, &batch);
+            self.group.backlog.indexed = indexed;
         }
     }
 

@@ -15,6 +15,7 @@ use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::consumers::{self, Consumers};
 use super::dead_letters::{DeadLetters, drop_reason};
+use super::delayed_runs::{self, RunLog};
 use super::delivery::{Head, Round, STEP_MESSAGES};
 use super::drop_head::drop_head;
 use super::expansion::Expansion;
@@ -78,6 +79,7 @@ pub(super) struct Dispatcher {
     /// Since when its ready messages have exceeded their limits.
     pub(super) over_limit_since: Option<MonoTime>,
     pub(super) survey: Survey,
+    pub(super) run_log: RunLog,
     pub(super) descriptions: Descriptions,
     pub(super) held_head: HeldHead,
     started: MonoTime,
@@ -121,6 +123,7 @@ impl Dispatcher {
             message_bytes: 0,
             over_limit_since: None,
             survey: Survey::new(cx, ledger),
+            run_log: RunLog::default(),
             descriptions: Descriptions::default(),
             held_head: HeldHead::default(),
             started: cx.now(),
@@ -471,6 +474,7 @@ impl Dispatcher {
         let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
         let is_surveying = survey::run(self, cx, records);
+        let runs = delayed_runs::log(self, cx);
         let purge = purges::run(self, cx);
         let overflow = drop_head(self, cx);
         let has_members = self.members.len() + self.sharers.len() > 0;
@@ -500,6 +504,7 @@ impl Dispatcher {
             (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             (has_more || is_surveying).then(|| cx.now()),
             is_ranking.then(|| self.started.plus_ms(RANKING_MS)),
+            runs,
             purge,
             overflow,
             consumers,

@@ -10,6 +10,7 @@ mod consumers;
 mod dead_letters;
 mod deaths;
 mod delayed_retry;
+mod delayed_runs;
 mod delivery;
 mod dispatcher;
 mod drop_head;
@@ -116,7 +117,7 @@ impl WorkGroups {
     /// An upper bound on the bytes that any one work group has not settled, if it tracks them.
     pub(crate) fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
         let tracked =
-            |one: &Dispatcher| one.config.max_bytes.map_or(u64::MAX, |_| one.usage.total(log, one.backlog.indexed));
+            |one: &Dispatcher| one.config.max_bytes.map_or(u64::MAX, |_| one.usage.total(log, one.backlog.read_end()));
         self.dispatchers.values().map(|one| tracked(one)).max()
     }
 
@@ -326,7 +327,8 @@ impl Service for WorkGroups {
         }
         for dispatcher in self.dispatchers.values_mut() {
             self.is_runnable |= dispatcher.survey.is_outdated(cx);
-            sample.is_partial |= dispatcher.survey.unexamined(cx.state.of(dispatcher.id), &dispatcher.backlog) > 0;
+            sample.is_partial |= dispatcher.survey.unexamined(cx.state.of(dispatcher.id), &dispatcher.backlog) > 0
+                || !dispatcher.backlog.unread.is_empty();
             let key = (dispatcher.name.as_str().into(), cx.id.topic);
             sample.queues.entry(key).or_default().add(&report::sample(dispatcher, cx));
         }

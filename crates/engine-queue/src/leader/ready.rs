@@ -74,6 +74,11 @@ impl Ready {
         self.punctual.contains(offset) || self.delayed.ready.contains(offset)
     }
 
+    /// All but the messages that have joined after a delay.
+    pub(super) fn punctual(&self) -> &RoaringTreemap {
+        &self.punctual
+    }
+
     /// Whether it has joined the queue after a delay.
     pub(super) fn is_late(&self, offset: u64) -> bool {
         self.delayed.due(offset).is_some()

@@ -34,6 +34,7 @@ pub(super) enum Stage {
     Rerouting,
     Redrive,
     Survey,
+    Skipped,
     Hold,
 }
 
@@ -221,7 +222,7 @@ impl Records {
         cursor.scan.arrived(log, result).map_err(|error| {
             cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
             // Workers are not interrupted for a failure that they have not reached.
-            (if matches!(stage, Stage::Survey | Stage::Hold) { NO_GROUP } else { group }, error)
+            (if matches!(stage, Stage::Survey | Stage::Skipped | Stage::Hold) { NO_GROUP } else { group }, error)
         })
     }
 

@@ -31,8 +31,17 @@ pub(super) struct Arrivals {
 
 impl Arrivals {
     pub(super) fn note(&mut self, ledger: &Ledger, offset: u64, time: i64) {
-        if self.last.is_some_and(|(at, last)| offset <= at || time < last.saturating_add(RESOLUTION_MS)) {
-            return;
+        let is_covered = |earlier: i64| time < earlier.saturating_add(RESOLUTION_MS);
+        match self.last {
+            // The index had passed over it.
+            Some((at, _)) if offset <= at => {
+                if !self.times.range(..=offset).next_back().is_some_and(|(_, earlier)| is_covered(*earlier)) {
+                    self.times.insert(offset, time);
+                }
+                return;
+            }
+            Some((_, last)) if is_covered(last) => return,
+            _ => {}
         }
         if self.times.len() > self.prune_at {
             let mut ends = self.times.keys().skip(1).copied().collect::<Vec<_>>().into_iter();
@@ -137,7 +146,7 @@ fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::Des
     let first_unsettled = ledger.next_unsettled(backlog.start).min(cx.stable_end());
     let between = |from: i64, to: i64| to.saturating_sub(from).max(0).cast_unsigned();
     let oldest =
-        group.arrivals.times.range(..=first_unsettled).next_back().filter(|_| first_unsettled < backlog.indexed);
+        group.arrivals.times.range(..=first_unsettled).next_back().filter(|_| first_unsettled < backlog.read_end());
     proto::DescribeWorkOk {
         ready,
         delayed,
@@ -156,7 +165,10 @@ fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::Des
         dead_letter_error: group.dead_letters.error().filter(|_| dead > 0).unwrap_or_default(),
         oldest_age_ms: oldest.map(|(_, time)| between(*time, cx.time)),
         ready_age_ms: group.head().map(|head| between(head.due, cx.time)),
-        next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),
+        next_due_ms: backlog
+            .next_due()
+            .filter(|_| delayed > 0 && backlog.unread.is_empty())
+            .map(|due| between(cx.time, due)),
         waiting: reasons(group, cx),
         listed_consumers: Vec::new(),
         totals: Some(group.members.totals),
@@ -190,6 +202,7 @@ fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let is_stopped = has_unindexed && group.is_ordered() && backlog.indexed >= group.expansion.limit(cx);
     let reasons = [
         (group.survey.is_counting(cx, backlog), "the leader has not read the whole backlog, so fewer may be ready"),
+        (!backlog.unread.is_empty(), "the leader has not read all delayed messages, so more may be due"),
         (first.is_some() && *is_paused, "the group is paused"),
         (first.is_some() && cx.check_space().is_err(), "the leader has no disk space to record progress"),
         (is_unserved && !has_workers, "no worker is connected"),

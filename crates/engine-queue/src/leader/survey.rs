@@ -72,7 +72,7 @@ impl Survey {
 
     /// The offset below which every scheduled message is known.
     pub(super) fn examined_end(&self, cx: &Leader<'_>, backlog: &Backlog) -> u64 {
-        if is_queue(cx) { self.position(backlog) } else { u64::MAX }
+        if is_queue(cx) { backlog.unread.min().unwrap_or_else(|| self.position(backlog)) } else { u64::MAX }
     }
 
     /// The messages that the first pass has yet to find ready, delayed or gone.
@@ -94,7 +94,8 @@ impl Survey {
 /// Whether a description should wait for the first pass.
 pub(super) fn is_awaited(group: &Dispatcher, cx: &Leader<'_>) -> bool {
     let Dispatcher { survey, backlog, changes, .. } = group;
-    cx.now() < survey.awaited_until && (survey.is_counting(cx, backlog) || !changes.is_committed(survey.last_removal))
+    let is_counting = survey.is_counting(cx, backlog) || !backlog.unread.is_empty();
+    cx.now() < survey.awaited_until && (is_counting || !changes.is_committed(survey.last_removal))
 }
 
 fn is_queue(cx: &Leader<'_>) -> bool {

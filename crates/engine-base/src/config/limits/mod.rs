@@ -73,6 +73,8 @@ pub struct Limits {
     pub seal_after_ms: u64,
     /// A journal that has written little for this long is checkpointed.
     pub quiet_period_ms: u64,
+    /// A queue's new leader reads a run of at least this many delayed messages after the messages behind it.
+    pub delayed_run_min: u64,
     /// The bytes that a shard's compaction reads and writes per second.
     pub compaction_bytes_per_second: u64,
     /// The memory of the key maps of all shards.
@@ -198,6 +200,7 @@ impl Default for Limits {
             catch_up_bytes_per_shard: 64 << 20,
             seal_after_ms: 30_000,
             quiet_period_ms: 10_000,
+            delayed_run_min: 8_192,
             compaction_bytes_per_second: 64 << 20,
             compaction_memory_bytes: 384 << 20,
             backup: Default::default(),
