@@ -16,7 +16,7 @@ use crate::oracle::{TopicPlan, admin_key, full_name, transient_topics};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::world::link::LinkSpeed;
-use crate::world::{allocates_on_demand, draw_scheduling, draw_small_limits};
+use crate::world::{allocates_on_demand, draw_scheduling, draw_small_limits, with_pace};
 
 /// A wait that ends within a node's downtime, and within the time to heal.
 const SHORT_DOUBT_WAIT_MS: u64 = 3_000;
@@ -179,7 +179,7 @@ impl Plan {
         if let Some(rng) = &mut plan.spikes {
             let limits = draw_small_limits(rng);
             for node in &mut plan.nodes {
-                node.limits = Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() };
+                node.limits = with_pace(seed, Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() });
             }
         }
         // Every script and operation on elements goes to a worker thread, and most writes span entries.
@@ -299,7 +299,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
         boot: 0,
         journal: JournalSettings { file_bytes, max_write_bytes, ..JournalSettings::default() },
         scrub: ScrubSettings { bytes_per_second: 64 << 20, every_ms: SCRUB_EVERY_MS },
-        limits: Limits { seal_after_ms: rng.magnitude(100..=30_000), ..Limits::default() },
+        limits: with_pace(seed, Limits { seal_after_ms: rng.magnitude(100..=30_000), ..Limits::default() }),
         resume_key: ResumeKey::new([id as u8; ResumeKey::BYTES]),
         access: AccessSettings { is_exposed: false, admin_key: Some(admin_key()), scram_iterations: None },
         peers: Some(PeerSettings {

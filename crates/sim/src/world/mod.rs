@@ -44,7 +44,7 @@ use lifecycle::Node;
 pub(crate) use lifecycle::{StartError, recover_shards};
 use link::Link;
 use plan::Plan;
-pub(crate) use plan::{allocates_on_demand, draw_scheduling, draw_small_limits};
+pub(crate) use plan::{allocates_on_demand, draw_scheduling, draw_small_limits, with_pace};
 use stages::{CHAOS_MAX, Stage};
 
 /// A run that needs more events than this is in a livelock.

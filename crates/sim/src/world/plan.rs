@@ -105,7 +105,7 @@ impl Plan {
                 is_paced,
             },
             scrub: draw_scrub(rng),
-            limits: Limits { seal_after_ms: rng.magnitude(100..=30_000), ..draw_limits(rng) },
+            limits: with_pace(seed, Limits { seal_after_ms: rng.magnitude(100..=30_000), ..draw_limits(rng) }),
             resume_key: ResumeKey::new([7; ResumeKey::BYTES]),
             access: AccessSettings { is_exposed: rng.coin(), admin_key: Some(admin_key()), scram_iterations: None },
             peers: None,
@@ -170,6 +170,12 @@ fn draw_scrub(rng: &mut Rng) -> ScrubSettings {
 /// Often the defaults.
 fn draw_limits(rng: &mut Rng) -> Limits {
     if rng.coin() { Limits::default() } else { draw_small_limits(rng) }
+}
+
+/// Brings quiet checkpoints and runs of delayed messages within the reach of a simulation.
+pub(crate) fn with_pace(seed: u64, limits: Limits) -> Limits {
+    let delayed_run_min = if seed % 4 == 3 { limits.delayed_run_min } else { 1 + seed % 4 };
+    Limits { quiet_period_ms: limits.seal_after_ms / 3, delayed_run_min, ..limits }
 }
 
 /// Limits so small that they are reached constantly.
