@@ -52,6 +52,8 @@ class Node(BrokerProcess):
 class Cluster:
     """The first `gateways` nodes are public, and the others private. Clients connect to `address`."""
 
+    settle_timeout: float = 3 * TIMEOUT
+
     def __init__(self, run: Run, size: int, gateways: int) -> None:
         self.run, self.nodes = run, [Node(run, number) for number in range(1, size + 1)]
         self.address = self.nodes[0].address
@@ -90,7 +92,7 @@ class Cluster:
             ]
             return len(nodes) == len(self.nodes) and status["settled"] and status["leaderless"] == 0
 
-        wait_until("the cluster has settled on its preferred leaders", is_settled, 3 * TIMEOUT)
+        wait_until("the cluster has settled on its preferred leaders", is_settled, self.settle_timeout)
 
     def create(self, topic: str, partitions: int, kind: str = "stream", settles: bool = True) -> None:
         self.query("topic", "create", topic, "--kind", kind, "--partitions", partitions, "--replicas", 3)

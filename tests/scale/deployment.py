@@ -1,13 +1,14 @@
 """One broker or three on loopback, their clients, and the measurements of their processes."""
 
 import json
+import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import urlencode
 
 import pika
 from timeouts import bound
@@ -25,6 +26,8 @@ TOPICS = f"{NAMESPACE}/topics"
 class Deployment(Cluster):
     """A single node is standalone."""
 
+    settle_timeout = RECOVERY_TIMEOUT
+
     def __init__(self, run: Run, size: int, settings: Mapping[str, object]) -> None:
         super().__init__(run, size, gateways=size)
         for node in self.nodes:
@@ -41,17 +44,19 @@ class Deployment(Cluster):
         topic = {"name": name, "kind": kind, "partitions": partitions, "settings": settings}
         call(self.nodes[0], "POST", TOPICS, topic | {"replication_factor": len(self.nodes)})
 
-    def listing(self, route: str) -> Iterator[Any]:
-        after = ""
+    def listing(self, route: str, **query: object) -> Iterator[Any]:
         while True:
-            page = call(self.nodes[0], "GET", f"/v1/{route}{after}")
+            page = call(self.nodes[0], "GET", f"/v1/{route}?{urlencode(query)}")
             yield from page["items"]
             if not page.get("next"):
                 return
-            after = f"?after={quote(str(page['next']), safe='')}"
+            query["after"] = page["next"]
 
-    def problems(self) -> list[str]:
-        """Empty if the health is `ok` on every node, and every partition has a leader and all its replicas."""
+    def problems(self, expected: str = "") -> list[str]:
+        """Empty if the health is `ok` on every node, and every partition has a leader and all its replicas.
+
+        A node may also have problems that all match the pattern `expected`.
+        """
         found = []
         for node in self.nodes:
             try:
@@ -59,18 +64,21 @@ class Deployment(Cluster):
             except RequestError as error:
                 found.append(str(error))
                 continue
-            if health["status"] != "ok":
-                found.append(f"node {node.number}: {health['status']}: {health['problems']}")
+            messages = [problem["message"] for problem in health["problems"]]
+            is_expected = expected and messages and all(re.search(expected, message) for message in messages)
+            if health["status"] != "ok" and not is_expected:
+                found.append(f"node {node.number}: {health['status']}: {messages}")
             found += [f"{cluster[state]} {state}" for state in ("leaderless", "under_replicated") if cluster[state]]
         return found
 
-    def check_health(self, when: str) -> None:
+    def check_health(self, when: str, expected: str = "") -> None:
         start = time.monotonic()
         with suppress(AssertionError):
-            wait_until("health is ok", lambda: not self.problems(), RECOVERY_TIMEOUT)
-        problems = self.problems()
-        outcome = "; ".join(problems)[:1000] or "ok"
-        self.run.report(f"health {when}: {outcome} after {time.monotonic() - start:.0f} s", "ok", not problems)
+            wait_until("health is ok", lambda: not self.problems(expected), RECOVERY_TIMEOUT)
+        problems = self.problems(expected)
+        outcome = "; ".join(problems or self.problems())[:1000] or "ok"
+        target = "ok, or only the expected warning" if expected else "ok"
+        self.run.report(f"health {when}: {outcome} after {time.monotonic() - start:.0f} s", target, not problems)
 
 
 class RequestError(Exception):

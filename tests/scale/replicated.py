@@ -1,0 +1,157 @@
+"""Three brokers with many idle partitions and a few busy ones, through kills and a rolling restart."""
+
+import statistics
+import time
+from collections import Counter
+from dataclasses import dataclass
+from threading import Event, Thread
+from typing import NamedTuple
+
+from benchmark import TIMEOUT, Run, execute, wait_until
+from brokers import MIB, memory_bytes
+from children import summary
+from cluster import Node
+from deployment import Deployment, cpu_shares
+from producer import Producer
+
+BUSY_TOPIC = "busy"
+BUSY_PARTITIONS = 6
+PARTITIONS_PER_TOPIC = 1000
+PAUSE_SECONDS = 0.02
+# Idle partitions quiesce after a second. A failure should find them in that state.
+QUIET_SECONDS = 3
+# The noise allowance of the median failover time is the larger of these.
+NOISE_FRACTION = 0.25
+NOISE_SECONDS = 0.1
+
+
+@dataclass(frozen=True)
+class Options:
+    partitions: int
+    shards: int
+    idle_seconds: float
+    kills: int
+
+
+class Round(NamedTuple):
+    start: float
+    end: float
+
+
+class Load(Thread):
+    """Publishes rounds of one record per busy partition. A round ends when all of them are acknowledged."""
+
+    def __init__(self, deployment: Deployment) -> None:
+        super().__init__(daemon=True)
+        self.producer = Producer(deployment, BUSY_TOPIC)
+        self.rounds: list[Round] = []
+        self.stop = Event()
+        self.error = ""
+
+    def run(self) -> None:
+        try:
+            while not self.stop.wait(PAUSE_SECONDS):
+                start = time.monotonic()
+                self.producer.publish([{"partition": number} for number in range(BUSY_PARTITIONS)])
+                self.rounds.append(Round(start, time.monotonic()))
+        except Exception as error:
+            self.error = summary(error)
+
+    def first_round_after(self, moment: float) -> Round:
+        def has_ended() -> bool:
+            assert not self.error, f"the producer failed: {self.error}"
+            return bool(self.rounds) and self.rounds[-1].start >= moment
+
+        wait_until("every busy partition acknowledges a record", has_ended, 2 * TIMEOUT)
+        return next(one for one in self.rounds if one.start >= moment)
+
+    def finish(self) -> None:
+        self.stop.set()
+        self.join(2 * TIMEOUT)
+        assert not self.is_alive() and not self.error, f"the producer failed: {self.error or 'it hangs'}"
+
+
+def recover(deployment: Deployment, node: Node) -> float:
+    """Starts a node, and returns the seconds until it is in sync and leads its share again."""
+    start = time.monotonic()
+    node.start()
+    deployment.wait_settled()
+    wait_until("health is ok", lambda: not deployment.problems(), deployment.settle_timeout)
+    return time.monotonic() - start
+
+
+def median_failover_seconds(deployment: Deployment, load: Load, kills: int, beside: int) -> float:
+    """Kills the leaders of the busy partitions in turn."""
+    times = []
+    for kill in range(kills):
+        time.sleep(QUIET_SECONDS)
+        leaders = sorted(set(deployment.leaders(BUSY_TOPIC)))
+        node = deployment.nodes[leaders[kill % len(leaders)] - 1]
+        killed = time.monotonic()
+        node.kill()
+        # A round that starts while the process is dying might still be acknowledged by it.
+        times.append(load.first_round_after(time.monotonic()).end - killed)
+        deployment.run.note(
+            f"killed node {node.number} beside {beside:,} idle partitions: failover in {1000 * times[-1]:.0f} ms, "
+            f"recovered {recover(deployment, node):.1f} s after its start"
+        )
+    return statistics.median(times)
+
+
+def add_idle_partitions(deployment: Deployment, count: int) -> None:
+    start = time.monotonic()
+    for first in range(0, count, PARTITIONS_PER_TOPIC):
+        deployment.add_topic(f"idle-{first}", partitions=min(PARTITIONS_PER_TOPIC, count - first))
+    deployment.wait_settled()
+    deployment.run.note(f"created {count:,} partitions in {time.monotonic() - start:.1f} s")
+    deployment.check_health("with the idle partitions")
+
+
+def restart_in_turn(deployment: Deployment, load: Load) -> None:
+    for node in deployment.nodes:
+        start = time.monotonic()
+        node.stop()
+        stopped = time.monotonic() - start
+        recovered = recover(deployment, node)
+        load.first_round_after(time.monotonic())
+        stall = max(one.end - one.start for one in load.rounds if one.end >= start)
+        deployment.run.note(
+            f"restarted node {node.number}: stopped in {stopped:.1f} s, recovered in {recovered:.1f} s, "
+            f"slowest acknowledgement {1000 * stall:.0f} ms"
+        )
+
+
+def check_records(deployment: Deployment, acknowledged: int) -> None:
+    stored = Counter(map(int, execute(*deployment.command("consume", BUSY_TOPIC)).split()))
+    expected = Counter(range(1, acknowledged + 1))
+    deployment.run.report(
+        f"of {acknowledged:,} acknowledged records, {(expected - stored).total()} are lost "
+        f"and {(stored - expected).total()} duplicated",
+        "none",
+        stored == expected,
+    )
+
+
+def check_replicated(run: Run, options: Options) -> None:
+    deployment = Deployment(run, 3, {"shards_count": options.shards})
+    deployment.start()
+    deployment.create(BUSY_TOPIC, BUSY_PARTITIONS)
+    load = Load(deployment)
+    run.cleanup.callback(load.stop.set)
+    load.start()
+    alone = median_failover_seconds(deployment, load, options.kills, beside=0)
+    add_idle_partitions(deployment, options.partitions)
+    beside = median_failover_seconds(deployment, load, options.kills, options.partitions)
+    allowed = alone + max(NOISE_SECONDS, NOISE_FRACTION * alone)
+    run.report(
+        f"median failover: {1000 * alone:.0f} ms alone, {1000 * beside:.0f} ms beside the idle partitions",
+        f"at most {1000 * allowed:.0f} ms",
+        beside <= allowed,
+    )
+    restart_in_turn(deployment, load)
+    load.finish()
+    check_records(deployment, load.producer.sent)
+    deployment.check_health("after the rolling restart")
+    time.sleep(QUIET_SECONDS)
+    for node, share in zip(deployment.nodes, cpu_shares(deployment.nodes, options.idle_seconds), strict=True):
+        run.note(f"node {node.number}: {memory_bytes(node, 'VmRSS') / MIB:.0f} MiB resident, idle CPU {share:.2%}")
