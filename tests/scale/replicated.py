@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from threading import Event, Thread
 from typing import NamedTuple
 
+from hooks import barrier
+
 from benchmark import TIMEOUT, Run, execute, wait_until
 from brokers import MIB, memory_bytes
 from children import summary
 from cluster import Node
-from deployment import Deployment, cpu_shares
+from deployment import RECOVERY_TIMEOUT, Deployment, cpu_shares
 from producer import Producer
 
 BUSY_TOPIC = "busy"
@@ -71,29 +73,36 @@ class Load(Thread):
         assert not self.is_alive() and not self.error, f"the producer failed: {self.error or 'it hangs'}"
 
 
+def wait_in_sync(deployment: Deployment) -> None:
+    barrier(deployment.nodes)
+    wait_until("health is ok", lambda: not deployment.problems(), RECOVERY_TIMEOUT)
+
+
 def recover(deployment: Deployment, node: Node) -> float:
-    """Starts a node, and returns the seconds until it is in sync and leads its share again."""
+    """Starts a node, and returns the seconds until it is in sync.
+
+    Leadership returns to it only after one to two minutes, which this does not wait for.
+    """
     start = time.monotonic()
     node.start()
-    deployment.wait_settled()
-    wait_until("health is ok", lambda: not deployment.problems(), deployment.settle_timeout)
+    wait_in_sync(deployment)
     return time.monotonic() - start
 
 
-def median_failover_seconds(deployment: Deployment, load: Load, kills: int, beside: int) -> float:
-    """Kills the leaders of the busy partitions in turn."""
+def median_failover_seconds(deployment: Deployment, load: Load, kills: int) -> float:
+    """Each kill hits the node that leads the most partitions, of those that lead a busy one."""
     times = []
-    for kill in range(kills):
+    for _ in range(kills):
         time.sleep(QUIET_SECONDS)
-        leaders = sorted(set(deployment.leaders(BUSY_TOPIC)))
-        node = deployment.nodes[leaders[kill % len(leaders)] - 1]
+        leads = {one["node"]: one["leads"] for one in deployment.query("cluster", "status")["nodes"]}
+        node = deployment.nodes[max(deployment.leaders(BUSY_TOPIC), key=leads.__getitem__) - 1]
         killed = time.monotonic()
         node.kill()
         # A round that starts while the process is dying might still be acknowledged by it.
         times.append(load.first_round_after(time.monotonic()).end - killed)
         deployment.run.note(
-            f"killed node {node.number} beside {beside:,} idle partitions: failover in {1000 * times[-1]:.0f} ms, "
-            f"recovered {recover(deployment, node):.1f} s after its start"
+            f"killed node {node.number}, which led {leads[node.number]:,} of {sum(leads.values()):,} partitions: "
+            f"failover in {1000 * times[-1]:.0f} ms, recovered {recover(deployment, node):.1f} s after its start"
         )
     return statistics.median(times)
 
@@ -102,9 +111,8 @@ def add_idle_partitions(deployment: Deployment, count: int) -> None:
     start = time.monotonic()
     for first in range(0, count, PARTITIONS_PER_TOPIC):
         deployment.add_topic(f"idle-{first}", partitions=min(PARTITIONS_PER_TOPIC, count - first))
-    deployment.wait_settled()
+    wait_in_sync(deployment)
     deployment.run.note(f"created {count:,} partitions in {time.monotonic() - start:.1f} s")
-    deployment.check_health("with the idle partitions")
 
 
 def restart_in_turn(deployment: Deployment, load: Load) -> None:
@@ -133,15 +141,15 @@ def check_records(deployment: Deployment, acknowledged: int) -> None:
 
 
 def check_replicated(run: Run, options: Options) -> None:
-    deployment = Deployment(run, 3, {"shards_count": options.shards})
+    deployment = Deployment(run, 3, {"shards_count": options.shards, "test_hooks": "on"})
     deployment.start()
     deployment.create(BUSY_TOPIC, BUSY_PARTITIONS)
     load = Load(deployment)
     run.cleanup.callback(load.stop.set)
     load.start()
-    alone = median_failover_seconds(deployment, load, options.kills, beside=0)
+    alone = median_failover_seconds(deployment, load, options.kills)
     add_idle_partitions(deployment, options.partitions)
-    beside = median_failover_seconds(deployment, load, options.kills, options.partitions)
+    beside = median_failover_seconds(deployment, load, options.kills)
     allowed = alone + max(NOISE_SECONDS, NOISE_FRACTION * alone)
     run.report(
         f"median failover: {1000 * alone:.0f} ms alone, {1000 * beside:.0f} ms beside the idle partitions",
@@ -152,6 +160,7 @@ def check_replicated(run: Run, options: Options) -> None:
     load.finish()
     check_records(deployment, load.producer.sent)
     deployment.check_health("after the rolling restart")
+    deployment.wait_settled()
     time.sleep(QUIET_SECONDS)
     for node, share in zip(deployment.nodes, cpu_shares(deployment.nodes, options.idle_seconds), strict=True):
         run.note(f"node {node.number}: {memory_bytes(node, 'VmRSS') / MIB:.0f} MiB resident, idle CPU {share:.2%}")
