@@ -82,6 +82,14 @@ pub struct FullTenants {
 }
 
 impl Env {
+    /// When a task with this period is next due: at a multiple of it on the wall clock, at most 1.1 periods from now. An
+    /// idle shard then wakes once for its own tasks and its peers' messages, instead of for each.
+    pub fn next_period(&self, period_ms: u64) -> MonoTime {
+        let early_ms = period_ms / 10;
+        let elapsed_ms = self.now.wall.0.saturating_add_unsigned(early_ms).rem_euclid(period_ms.max(1).cast_signed());
+        self.now.mono.plus_ms(early_ms + period_ms - elapsed_ms.cast_unsigned())
+    }
+
     pub fn new(node: Arc<NodeConfig>, memory: NodeMemory, shard: ShardId, now: Now) -> Self {
         memory.pools.divide(node.limits.cache_memory.process_bytes(), node.limits.cache_memory.bytes(), node.shards);
         Self {

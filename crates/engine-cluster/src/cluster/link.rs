@@ -82,7 +82,7 @@ struct Up {
     shards: u16,
     queue: SendQueue,
     last_received: MonoTime,
-    last_ping: MonoTime,
+    next_ping: MonoTime,
     /// When the last ping that got a response was sent.
     confirmed: MonoTime,
     /// The same for a response within a leader lease, or when the link came up.
@@ -362,7 +362,7 @@ impl Link {
                     shards,
                     queue: SendQueue::new(env.node.journal.small_bytes()),
                     last_received: now,
-                    last_ping: now,
+                    next_ping: env.next_period(PEER_PING_MS),
                     confirmed: MonoTime(0),
                     confirmed_quickly: now,
                     is_draining: false,
@@ -441,8 +441,8 @@ impl Link {
             State::Up(up) if up.last_received.plus_ms(PEER_SILENCE_MS) <= now => {
                 self.abort(env, outbox, format!("it was silent for {PEER_SILENCE_MS} ms"));
             }
-            State::Up(up) if up.last_ping.plus_ms(PEER_PING_MS) <= now => {
-                up.last_ping = now;
+            State::Up(up) if up.next_ping <= now => {
+                up.next_ping = env.next_period(PEER_PING_MS);
                 // The response returns the id, and so the time of sending.
                 self.send(outbox, Place::Back, OutFrame::request(now.0.max(1), &proto::Ping {}), []);
             }
@@ -456,7 +456,7 @@ impl Link {
             State::Dialling { deadline } | State::Hello { deadline, .. } | State::Proving { deadline, .. } => {
                 Some(*deadline)
             }
-            State::Up(up) => Some(up.last_received.plus_ms(PEER_SILENCE_MS).min(up.last_ping.plus_ms(PEER_PING_MS))),
+            State::Up(up) => Some(up.last_received.plus_ms(PEER_SILENCE_MS).min(up.next_ping)),
         }
     }
 }

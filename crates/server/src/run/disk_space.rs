@@ -4,7 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 
@@ -35,6 +35,12 @@ impl Drop for DiskSpace {
     }
 }
 
+/// The shards' own periodic tasks are due then too, so that an idle shard wakes less often.
+fn until_next_second() -> Duration {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    Duration::from_secs(1) - Duration::from_nanos(now.subsec_nanos().into())
+}
+
 /// Starts the thread.
 pub(super) fn start(
     directory: PathBuf,
@@ -51,7 +57,7 @@ pub(super) fn start(
             let [_, free_bytes] = crate::disk::volume_space(&directory);
             if reported.is_none_or(|(at, free, was_short)| {
                 let has_changed = !was_short && free.abs_diff(free_bytes) > free / REPORTED_PART;
-                at.elapsed() >= REPORT_EVERY || has_changed || was_short != reserve.is_short
+                at.elapsed() + WATCH_EVERY >= REPORT_EVERY || has_changed || was_short != reserve.is_short
             }) {
                 reported = Some((Instant::now(), free_bytes, reserve.is_short));
                 let message = || Message::DiskSpace { capacity_bytes, free_bytes, reserve };
@@ -61,7 +67,7 @@ pub(super) fn start(
                     tracing::debug!("cannot create the ballast: {error}");
                 }
             }
-            let pause = if free_bytes < WATCHED_BYTES { WATCH_EVERY } else { REPORT_EVERY };
+            let pause = if free_bytes < WATCHED_BYTES { WATCH_EVERY } else { until_next_second() };
             let is_over = select! {
                 recv(dropped) -> _ => true,
                 recv(disk.reserve.changes) -> _ => false,
