@@ -1,7 +1,8 @@
-//! Empty, idle partitions cost no work, and still count.
+//! Idle partitions cost no work, and still count.
 
 use bytes::Bytes;
-use lockgate_engine_testkit::{Node, batch, pairs};
+use lockgate_engine::Input;
+use lockgate_engine_testkit::{Brokers, Cluster, Layout, Node, Rig, batch, pairs};
 use lockgate_wire::{ConnectionId, proto};
 
 const PARTITIONS: u32 = 200;
@@ -40,7 +41,80 @@ fn a_publish_wakes_a_partition_for_its_retention() {
     assert!(node.metrics(0).logs.tail_bytes > 0);
     node.advance(40_000);
     assert_eq!(node.metrics(0).logs.segments_expired, 1);
-    node.shards[0].check_invariants();
+    assert_eq!(visits(&mut node, |node| node.advance(60_000)), 0);
+}
+
+fn sample(node: &mut Node) -> lockgate_engine::ShardMetrics {
+    node.input(0, Input::Sample { time: node.now.wall, resources: Default::default() });
+    node.metrics(0)
+}
+
+#[test]
+fn an_idle_stream_frees_its_tail_and_keeps_its_size_and_retention() {
+    let mut node = Node::new(1);
+    let client = node.connect(0);
+    let topic = node.create_topic(client, "orders", 1, &[("retention_ms", "1h")]);
+    node.publish(client, topic, 0, batch(&["a"])).unwrap();
+    node.advance(5_000);
+    let sizes = sample(&mut node).sample.sizes.clone();
+    node.advance(100_000);
+    assert_eq!(visits(&mut node, |node| node.advance(300_000)), 0);
+    let metrics = sample(&mut node);
+    assert_eq!((metrics.logs.tail_bytes, &metrics.sample.sizes), (0, &sizes));
+    node.advance(3_190_000);
+    assert_eq!(node.metrics(0).logs.segments_expired, 0);
+    node.advance(8_000);
+    assert_eq!(node.metrics(0).logs.segments_expired, 1);
+}
+
+#[test]
+fn a_sample_has_no_more_dormant_queues_than_can_be_exported() {
+    let mut brokers = Brokers::with(Layout::Standalone, |config| (config.shards, config.limits.max_series) = (1, 3));
+    for name in ["a", "b", "c", "d", "e"] {
+        brokers.create(name, proto::TopicKind::Queue, 4, &[]);
+    }
+    brokers.advance(5_000);
+    let sample = sample(brokers.cluster.node(0)).sample;
+    assert_eq!((sample.queues.len(), sample.omitted_queues), (3, 2));
+}
+
+fn idle_cluster() -> Rig {
+    let mut rig = Rig::new(Cluster::new(3, 1), 30);
+    rig.publish(0, 0, "a");
+    rig.cluster.advance(120_000);
+    rig
+}
+
+/// The sum over the running nodes.
+fn total(rig: &mut Rig, nodes: &[usize], read: fn(&lockgate_engine::ShardMetrics) -> u64) -> u64 {
+    nodes.iter().for_each(|node| rig.cluster.node(*node).shards[0].check_invariants());
+    nodes.iter().map(|node| read(&rig.cluster.node(*node).metrics(0))).sum()
+}
+
+#[test]
+fn idle_replicated_partitions_are_not_visited_and_still_count() {
+    let mut rig = idle_cluster();
+    let all = [0, 1, 2];
+    let before = total(&mut rig, &all, |metrics| metrics.partition.maintained);
+    rig.cluster.advance(120_000);
+    assert_eq!(total(&mut rig, &all, |metrics| metrics.partition.maintained), before);
+    assert_eq!(total(&mut rig, &all, |metrics| metrics.partition.serving), 30);
+    // The catalog has two followers too.
+    assert_eq!(total(&mut rig, &all, |metrics| metrics.replication.in_sync), 62);
+    assert_eq!(rig.read(0, 0), ["a"]);
+}
+
+#[test]
+fn dormant_partitions_report_the_loss_of_their_replicas() {
+    let mut rig = idle_cluster();
+    rig.cluster.kill(2);
+    rig.cluster.advance(5_000);
+    assert_eq!(total(&mut rig, &[0, 1], |metrics| metrics.partition.serving), 30);
+    assert_eq!(total(&mut rig, &[0, 1], |metrics| metrics.replication.lagging), 31);
+    rig.cluster.advance(30_000);
+    rig.cluster.kill(1);
+    rig.cluster.advance(5_000);
+    assert_eq!(total(&mut rig, &[0], |metrics| metrics.partition.leaderless), 30);
 }
 
 #[test]
