@@ -74,7 +74,8 @@ impl Heartbeats {
         let is_joining = !cx.view.is_initialised()
             && (has_seeds || cx.env.node.uses_database() || cx.peers.as_ref()?.any_has_membership());
         let is_surveying = now < self.survey_until;
-        self.next = if is_joining || is_surveying { now.plus_ms(WATCH_RETRY_MS) } else { cx.env.next_period(interval_ms) };
+        self.next =
+            if is_joining || is_surveying { now.plus_ms(WATCH_RETRY_MS) } else { cx.env.next_period(interval_ms) };
         self.last = (announced, cx.is_stopping);
         let pause_ms = if cx.view.amqp.version > self.reported.0 { AMQP_REPORT_PAUSE_MS } else { REPORT_PAUSE_MS };
         self.reported = (applied, now.plus_ms(pause_ms));

@@ -13,6 +13,7 @@ mod limits;
 mod mesh;
 mod pacing;
 mod quotas;
+mod replay;
 mod restarts;
 mod room;
 mod scrub;
