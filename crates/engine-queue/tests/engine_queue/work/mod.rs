@@ -8,6 +8,7 @@ mod consumers;
 mod counts;
 mod dead_letters;
 mod dedup;
+mod delayed_runs;
 mod drops;
 mod exchanges;
 mod handover;
