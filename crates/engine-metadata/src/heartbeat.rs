@@ -109,7 +109,11 @@ impl Heartbeats {
             position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
             cannot_reach: peers.unreachable().filter(is_running).filter(was_tried).map(|node| node.0).collect(),
             secret_ids: peers.secret_ids(),
-            replica_capacity: cx.env.node.limits.cache_memory.replica_capacity(),
+            replica_capacity: if cx.env.has_features(LEVEL_1) {
+                cx.env.node.limits.cache_memory.replica_capacity()
+            } else {
+                0
+            },
             impairment: impairment.unwrap_or_default().to_owned(),
             out_of_sync: self.health.values().map(|health| health.out_of_sync).sum(),
             leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),
