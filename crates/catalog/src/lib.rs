@@ -11,6 +11,7 @@ pub mod amqp;
 mod apply;
 pub mod archive;
 pub mod backup;
+pub mod capacity;
 mod catalog;
 pub mod change;
 mod command;

@@ -46,7 +46,7 @@ impl Backups {
     }
 
     /// Ends the coordinator of an earlier term, and starts one if it is needed.
-    fn follow(&mut self, cx: &Context<'_>, controller: &Controller, is_needed: bool) -> Option<&mut Running> {
+    fn follow(&mut self, cx: &Context<'_>, controller: &mut Controller, is_needed: bool) -> Option<&mut Running> {
         if self.running.is_none() && !is_needed {
             return None;
         }
@@ -211,9 +211,13 @@ let names = status.held_topics[..status.held_topics.len().min(NAMED_MAX)].join("
     }
 }
 
-fn inputs<'a>(cx: &Context<'_>, controller: &'a Controller) -> Inputs<'a> {
+fn inputs<'a>(cx: &Context<'_>, controller: &'a mut Controller) -> Inputs<'a> {
     let limits = cx.env.node.topic_limits(cx.env.has_large_values());
-    Inputs { now: cx.env.now, node: cx.env.node.node, catalog: controller.catalog(), limits, avoided: cx.unusable() }
+    let view = controller.catalog().view();
+    let capacity = controller.replica_capacity(cx.env, &view);
+    let mut avoided = cx.unusable();
+    avoided.extend(capacity.full_nodes());
+    Inputs { now: cx.env.now, node: cx.env.node.node, catalog: controller.catalog(), limits, avoided, capacity }
 }
 
 fn leading_view(cx: &Context<'_>, controller: &Controller) -> ClusterView {

@@ -187,6 +187,7 @@ impl Metadata {
         let request = match request {
             ControllerRequest::Cluster(request) => return self.operate(cx, origin, request),
             ControllerRequest::Backup(request) => {
+                self.refresh_capacities();
                 return self.backups.handle(cx, &mut self.controller, origin, request);
             }
             request => request,
@@ -224,11 +225,15 @@ impl Metadata {
         if places {
             self.controller.filling =
                 self.planner.as_ref().map(|planner| planner.usage.current().filling()).unwrap_or_default();
-            let capacities = self.planner.iter().flat_map(|planner| planner.liveness.replica_capacities());
-            self.controller.capacity.reported.extend(capacities);
+            self.refresh_capacities();
         }
         let avoided = if places { cx.unusable() } else { cx.unreachable() };
         self.controller.handle(cx.env, cx.outbox, cx.raft, origin, request, avoided);
+    }
+
+    fn refresh_capacities(&mut self) {
+        let capacities = self.planner.iter().flat_map(|planner| planner.liveness.replica_capacities());
+        self.controller.capacity.reported.extend(capacities);
     }
 
     /// Sends the controller a report about this node. There is no response: the result shows in the catalog.
@@ -326,6 +331,9 @@ impl Metadata {
     /// Unlike [`Self::tick`], this also runs on a standalone node.
     #[inline]
     pub fn tick_backups(&mut self, cx: &mut Context<'_>) {
+        if cx.env.view.backups.running_restore().is_some() {
+            self.refresh_capacities();
+        }
         self.backups.tick(cx, &mut self.controller);
     }
 

@@ -237,13 +237,16 @@ async fn start_restore(
     Ok(point)
 }
 
-/// Rejects a restore that would overwrite something, or cannot create its topic.
+/// Rejects a restore that would overwrite something, or cannot create its topics.
 fn check_restore(port: &Port, wanted: &Restore, root: &Root, source: &Catalog) -> Result<(), Error> {
     backup::check_features(&port.view(), &source.view())?;
     if wanted.topic.is_empty() {
-        return backup::obstacle(&port.catalog(), source).map_or(Ok(()), |what| {
-            Err(invalid(format!("this cluster is in use: it has the {what}; restore into a new one, or use --topic")))
-        });
+        if let Some(what) = backup::obstacle(&port.catalog(), source) {
+            return Err(invalid(format!(
+                "this cluster is in use: it has the {what}; restore into a new one, or use --topic"
+            )));
+        }
+        return restore::check_memory(port, wanted, root, &source.view());
     }
     let source = source.view();
     let Some(topic) = restore::topics(wanted, root, &source).next() else {
@@ -254,6 +257,7 @@ fn check_restore(port: &Port, wanted: &Restore, root: &Root, source: &Catalog) -
         return Err(Error::new(ErrorKind::TopicExists, message));
     }
     let (creation, _) = restore::creation(port, &source, topic, &wanted.name)?;
+    restore::check_placement(port, &creation)?;
     plan::check_planned(&port.view(), &creation)
 }
 

@@ -20,6 +20,7 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use lockgate_catalog::capacity::ReplicaCapacity;
 use lockgate_catalog::{Catalog, TopicLimits};
 use lockgate_tasks::LocalTask;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, proto};
@@ -48,6 +49,8 @@ pub struct Inputs<'a> {
     pub limits: TopicLimits,
     /// The nodes that new partitions should avoid.
     pub avoided: BTreeSet<NodeId>,
+    /// The replicas that the nodes have memory for.
+    pub capacity: ReplicaCapacity,
 }
 
 struct Job {
@@ -73,9 +76,9 @@ pub struct Coordinator {
 impl Coordinator {
     /// Starts a term.
     pub fn new(settings: BackupSettings, ids: UniqueIds, inputs: Inputs<'_>) -> Self {
-        let Inputs { now, node, catalog, limits, avoided } = inputs;
+        let Inputs { now, node, catalog, limits, avoided, capacity } = inputs;
         let (view, catalog) = (Rc::new(catalog.view()), Rc::new(catalog.clone()));
-        let port = Port::new(settings, World { now, node, catalog, view, limits, avoided, ids });
+        let port = Port::new(settings, World { now, node, catalog, view, limits, avoided, capacity, ids });
         let mut periodic: Vec<LocalTask<()>> = Vec::new();
         if settings.has_store {
             periodic.push(LocalTask::new(points::run(port.clone())));
@@ -113,12 +116,13 @@ impl Coordinator {
         std::iter::from_fn(|| self.port.calls.next_request()).map(|(id, effect)| (Ticket(id), effect)).collect()
     }
 
-    fn observe(&mut self, Inputs { now, catalog, limits, avoided, .. }: Inputs<'_>) {
+    fn observe(&mut self, Inputs { now, catalog, limits, avoided, capacity, .. }: Inputs<'_>) {
         let mut world = self.port.world.borrow_mut();
         if world.view.version != catalog.version() {
             (world.view, world.catalog) = (Rc::new(catalog.view()), Rc::new(catalog.clone()));
         }
         (world.now, world.limits, world.avoided) = (now, limits, avoided);
+        world.capacity = capacity;
         self.port.clock.start_poll(now.mono);
         self.is_woken = false;
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use lockgate_catalog::archive::BackupAction;
+use lockgate_catalog::capacity::ReplicaCapacity;
 use lockgate_catalog::{Catalog, ClusterView, Command, TopicLimits};
 use lockgate_tasks::{Calls, Clock, RetryPolicy, Weight, poll_until};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId};
@@ -61,6 +62,7 @@ pub(super) struct World {
     pub(super) limits: TopicLimits,
     /// The nodes that new partitions avoid.
     pub(super) avoided: BTreeSet<NodeId>,
+    pub(super) capacity: ReplicaCapacity,
     pub(super) ids: UniqueIds,
 }
 

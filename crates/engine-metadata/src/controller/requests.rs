@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::Command;
 use lockgate_catalog::amqp::AmqpChange;
+use lockgate_catalog::capacity::{ReplicaCapacity, added_replicas};
 use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::features::{BACKUPS, CACHE_TRANSACTIONS, MEMBERSHIP};
 use lockgate_catalog::plan::{self, NewTopic};
@@ -20,7 +21,6 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
 
 use super::access::{gives, lets_in, may_create_principal, shuts_out};
 use super::amqp::{Planned, plan_change};
-use super::capacity::added_replicas;
 use super::relay::{self, OF_NODE};
 use super::{Controller, Wanted};
 
@@ -57,9 +57,8 @@ impl Controller {
         let mut view = self.catalog.view();
         (view.away, view.filling) = (away, self.filling.clone());
         if request.places_replicas() {
-            self.review_capacity();
-            let full = self.capacity.full_nodes(env, &view);
-            view.away.extend(full);
+            let capacity = self.replica_capacity(env, &view);
+            view.away.extend(capacity.full_nodes());
         }
         let mut wanted = Wanted::Request(origin);
         // A node's own requests have version 0. So has a client's that was admitted before there was any key.
@@ -188,8 +187,7 @@ impl Controller {
         // A topic that exists gets that error from the catalog instead.
         let exists = |view: &ClusterView| matches!(command, Command::CreateTopic { name, .. } if view.topic_by_name(name).is_some());
         if let Some(view) = (!added.is_empty()).then(|| self.catalog.view()).filter(|view| !exists(view)) {
-            self.review_capacity();
-            self.capacity.check(env, &view, &added)?;
+            self.replica_capacity(env, &view).check(&added)?;
         }
         let index = self.log.append(env, raft, command.encode(), capacity)?;
         self.capacity.proposed(index, added);
@@ -205,8 +203,10 @@ impl Controller {
         Ok(())
     }
 
-    fn review_capacity(&mut self) {
+    /// The capacity that is left after the proposed commands.
+    pub(crate) fn replica_capacity(&mut self, env: &Env, view: &ClusterView) -> ReplicaCapacity {
         self.capacity.keep_pending(|index| self.proposed.binary_search_by_key(&index, |(at, _)| *at).is_ok());
+        self.capacity.current(env, view)
     }
 
     pub(super) fn give_producer_ids(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {

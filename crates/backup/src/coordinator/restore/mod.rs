@@ -14,7 +14,7 @@ use lockgate_wire::{Error, ErrorKind};
 
 pub(super) use self::lost::lost_objects;
 use self::partitions::Loader;
-pub(super) use self::topics::{creation, topics};
+pub(super) use self::topics::{check_memory, check_placement, creation, topics};
 use super::port::Port;
 use super::reader::Reader;
 use crate::format::PointName;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::amqp::QueueDeclaration;
 use lockgate_catalog::archive::{BackupAction, Fences, Restore, RestoredTopic};
+use lockgate_catalog::capacity::added_replicas;
 use lockgate_catalog::features::{LEVEL_1, POLICY_CHANGES};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::plan::{self, NewTopic};
@@ -36,6 +37,35 @@ pub(in crate::coordinator) fn topics<'a>(
     })
 }
 
+fn replication_factor(view: &ClusterView, source: &ClusterView, topic: &TopicView) -> u32 {
+    // A source with one or two brokers had no choice.
+    let was_limited = topic.replication_factor as usize >= source.lasting_brokers().count();
+    let wanted = topic.replication_factor.max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
+    wanted.min(view.lasting_brokers().count() as u32).max(1)
+}
+
+/// Fails if the brokers together have too little memory for a restore's topics.
+pub(in crate::coordinator) fn check_memory(
+    port: &Port,
+    restore: &Restore,
+    root: &Root,
+    source: &ClusterView,
+) -> Result<(), Error> {
+    let world = port.world.borrow();
+    let mut partitions = 0;
+    let mut replicas = 0;
+    for topic in topics(restore, root, source) {
+        partitions += topic.partitions.len() as u64;
+        replicas += topic.partitions.len() as u64 * u64::from(replication_factor(&world.view, source, topic));
+    }
+    world.capacity.check_restore(&world.view, partitions, replicas)
+}
+
+/// Fails if a broker has too little memory for its part of a [`creation`].
+pub(in crate::coordinator) fn check_placement(port: &Port, creation: &Command) -> Result<(), Error> {
+    port.world.borrow().capacity.check(&added_replicas(creation))
+}
+
 /// The command that creates a topic's copy, and notes on what differs.
 pub(in crate::coordinator) fn creation(
     port: &Port,
@@ -47,10 +77,7 @@ pub(in crate::coordinator) fn creation(
     let mut view = ClusterView::clone(&world.view);
     view.away.clone_from(&world.avoided);
     let (mut settings, mut notes) = (topic.own_config().own_settings(), Vec::new());
-    // A source with one or two brokers had no choice.
-    let was_limited = topic.replication_factor as usize >= source.lasting_brokers().count();
-    let wanted = topic.replication_factor.max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
-    let replication_factor = wanted.min(view.lasting_brokers().count() as u32).max(1);
+    let replication_factor = replication_factor(&view, source, topic);
     if replication_factor != topic.replication_factor {
         notes.push(format!("topic {name}: replicas changed from {} to {replication_factor}", topic.replication_factor));
     }
@@ -98,8 +125,16 @@ pub(super) async fn create(
     stale_ms: i64,
 ) -> Result<(), Error> {
     let propose = async |topic| port.change(BackupAction::CreateTopic(Box::new(topic))).await;
+    let leave_out = async |error: Error| {
+        let notes = vec![format!("topic {name} was left out: {}", error.message)];
+        propose(RestoredTopic { source: topic.id.0, notes, ..RestoredTopic::default() }).await
+    };
     let result = match creation(port, source, topic, name) {
         Ok((command, mut notes)) => {
+            // Waiting for memory would keep every other topic of the restore from being loaded.
+            if let Err(error) = check_placement(port, &command) {
+                return leave_out(error).await;
+            }
             let seconds = stale_ms.unsigned_abs().div_ceil(1_000);
             notes.extend(
                 (stale_ms > 0).then(|| format!("cache {name} is {seconds} s older than the rest of the point")),
@@ -129,8 +164,7 @@ pub(super) async fn create(
         Err(error)
             if matches!(error.kind, ErrorKind::TopicExists | ErrorKind::InvalidSetting | ErrorKind::InvalidRequest) =>
         {
-            let notes = vec![format!("topic {name} was left out: {}", error.message)];
-            propose(RestoredTopic { source: topic.id.0, notes, ..RestoredTopic::default() }).await
+            leave_out(error).await
         }
         result => result.map_err(|error| Error::new(error.kind, format!("topic {name}: {}", error.message))),
     }
