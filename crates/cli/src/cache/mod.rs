@@ -20,6 +20,7 @@ use lockgate_wire::{Error, ErrorKind};
 use serde_json::json;
 
 pub(crate) use self::view::with as with_bytes;
+use crate::partial::require_complete;
 
 const PAGE_ELEMENTS: u32 = 1000;
 
@@ -167,12 +168,13 @@ pub(crate) async fn run(command: CacheCommand, global: &Global) -> Result<(), Fa
         CacheCommand::Keys { selection: Selection { topic, prefix }, long } => {
             let (cache, prefix, mut next) =
                 (open(global, &topic).await?, prefix.unwrap_or_default(), Some(KeyCursor::default()));
+            let unavailable = cache.available_stats().await?.unavailable;
             while let Some(from) = next {
-                let page = cache.keys(prefix.as_bytes(), from, MAX_SCAN_KEYS).await?;
+                let page = cache.keys_except(prefix.as_bytes(), from, MAX_SCAN_KEYS, &unavailable).await?;
                 page.keys.iter().try_for_each(|key| view::key(global, key, long))?;
                 next = page.next;
             }
-            Ok(())
+            require_complete("partition", &unavailable)
         }
         CacheCommand::Stats { topic } => view::stats(global, &open(global, &topic).await?.available_stats().await?),
         CacheCommand::Watch { selection, max } => watch(selection, max.unwrap_or(u64::MAX), global).await,

@@ -8,6 +8,7 @@ use lockgate_command::{Failure, Global, output};
 
 use super::{Target, stored_group, work_groups};
 use crate::consume::format::{self, FormatArgs};
+use crate::partial::require_complete;
 
 #[derive(Debug, Args)]
 pub(crate) struct Peek {
@@ -25,7 +26,7 @@ pub(super) async fn run(args: &Peek, global: &Global) -> Result<(), Failure> {
     let groups = work_groups(&args.target.topic, global).await?;
     let topic = Topic { name: args.target.topic.to_string(), ..groups.topic().clone() };
     let group = stored_group(&groups, &args.target.group).await?;
-    let mut peek = groups.peek(&group).await?;
+    let mut peek = groups.peek_available(&group).await?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut left = args.max;
     while left > 0
@@ -40,5 +41,5 @@ pub(super) async fn run(args: &Peek, global: &Global) -> Result<(), Failure> {
     if left == 0 && !global.flags.has("max") && peek.next().await?.is_some() {
         output::note(global, format_args!("printed the first {} messages; use --max for more", args.max));
     }
-    Ok(())
+    require_complete("partition", peek.unavailable_partitions())
 }

@@ -250,7 +250,25 @@ impl Cache {
 
     /// Lists about `limit` keys with this prefix, 1 to 1000. A key that exists throughout a listing appears once.
     pub async fn keys(&self, prefix: impl AsRef<[u8]>, from: KeyCursor, limit: u32) -> Result<KeyPage, ClientError> {
-        let (mut keys, mut next) = (Vec::new(), Some(from));
+        self.keys_except(prefix, from, limit, &[]).await
+    }
+
+    /// Like [`keys`](Self::keys), without the `skipped` partitions, such as those that
+    /// [`available_stats`](Self::available_stats) reports as unavailable.
+    pub async fn keys_except(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        from: KeyCursor,
+        limit: u32,
+        skipped: &[u32],
+    ) -> Result<KeyPage, ClientError> {
+        let start_after = |partition: u32| {
+            let next = (partition.saturating_add(1)..self.topic.partitions).find(|next| !skipped.contains(next))?;
+            Some(KeyCursor(u64::from(next) << 32))
+        };
+        let first = (from.0 >> 32) as u32;
+        let mut next = if skipped.contains(&first) { start_after(first) } else { Some(from) };
+        let mut keys = Vec::new();
         while let Some(KeyCursor(at)) = next.filter(|_| keys.is_empty()) {
             let (topic_id, partition, cursor) = (self.client.id_of(&self.topic)?, (at >> 32) as u32, at as u32);
             let (prefix, limit) = (Bytes::copy_from_slice(prefix.as_ref()), limit.max(1));
@@ -260,10 +278,7 @@ impl Cache {
             if let Some(position) = page.next {
                 return Ok(KeyPage { keys, next: Some(KeyCursor(u64::from(partition) << 32 | u64::from(position))) });
             }
-            next = partition
-                .checked_add(1)
-                .filter(|next| *next < self.topic.partitions)
-                .map(|next| KeyCursor(u64::from(next) << 32));
+            next = start_after(partition);
         }
         Ok(KeyPage { keys, next })
     }

@@ -16,6 +16,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::quotas::{check_rate, check_rate_for};
+use super::reading::if_available;
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::body_memory::BodyMemory;
@@ -59,6 +60,8 @@ parameters! {
         /// Approximate. Default: 100.
         #[param(minimum = 1, maximum = 1000)]
         limit: Option<u32>,
+        /// Leave out unavailable partitions instead of failing.
+        partial: Option<bool>,
     }
 }
 parameters! {
@@ -210,7 +213,14 @@ response! {
         unread: u64,
     }
 }
-response! { CacheKeys { items: Vec<CacheItem>, next: Option<String>, } }
+response! {
+    CacheKeys {
+        items: Vec<CacheItem>,
+        next: Option<String>,
+        /// The listing lacks keys unless this is empty on every page.
+        unavailable_partitions: Vec<u32>,
+    }
+}
 response! { CacheItems { items: Vec<Option<CacheItem>>, } }
 response! { CacheVersion { version: u64, } }
 response! { CacheDeleted { existed: bool, } }
@@ -335,7 +345,21 @@ async fn list_cache_keys(
 ) -> Result<Json<CacheKeys>> {
     let limit = bounded("limit", listing.limit.unwrap_or(100), 1..=PAGE)?;
     let from = KeyCursor(listing.cursor.map_or(Ok(0), |text| text.parse().map_err(|_| invalid_position(&text)))?);
-    let page = session.cache(&path.name()).await?.keys(listing.prefix.unwrap_or_default(), from, limit).await?;
+    let cache = session.cache(&path.name()).await?;
+    let prefix = listing.prefix.unwrap_or_default();
+    let whole = async { cache.keys(&prefix, from, limit).await.map_err(ApiError::from) };
+    // Only a page that runs into an unavailable partition pays for asking all of them.
+    let whole = match listing.partial {
+        Some(true) => if_available(cache.topic().partitions as usize, whole).await?,
+        _ => Some(whole.await?),
+    };
+    let (page, unavailable_partitions) = match whole {
+        Some(page) => (page, Vec::new()),
+        None => {
+            let unavailable = cache.available_stats().await?.unavailable;
+            (cache.keys_except(&prefix, from, limit, &unavailable).await?, unavailable)
+        }
+    };
     let items = page.keys.into_iter().map(|one| {
         let ((key, key_base64), value_bytes) = (encode(Some(&one.key)), one.value_bytes as usize);
         let value_type = collection_type(one.value_type());
@@ -351,7 +375,11 @@ async fn list_cache_keys(
             elements: value_type.map(|_| one.elements),
         }
     });
-    Ok(Json(CacheKeys { items: items.collect(), next: page.next.map(|next| next.0.to_string()) }))
+    Ok(Json(CacheKeys {
+        items: items.collect(),
+        next: page.next.map(|next| next.0.to_string()),
+        unavailable_partitions,
+    }))
 }
 
 /// Get a key

@@ -1,10 +1,14 @@
 //! Cursors: named positions in a partition.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::http::StatusCode;
+use futures_util::stream::{self, StreamExt};
 use lockgate_wire::Offset;
 use utoipa_axum::routes;
 
+use super::reading::if_available_within;
 use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result};
 use crate::extract::{Body, Path, Query};
@@ -12,6 +16,10 @@ use crate::session::Session;
 
 /// Cursors in one response.
 const MAX_LISTED: usize = 100_000;
+/// The partitions that are asked at once.
+const CONCURRENCY: usize = 32;
+/// How long a partial listing waits for a partition. It covers a leader election.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(list_cursors)).routes(routes!(commit_cursor, delete_cursor))
@@ -22,10 +30,18 @@ parameters! {
     CursorFilter in Query {
         /// Only this partition's.
         partition: Option<u32>,
+        /// Leave out unavailable partitions instead of failing.
+        partial: Option<bool>,
     }
 }
 response! { Cursor { name: String, partition: u32, offset: u64, committed_ms: i64, } }
-response! { Cursors { items: Vec<Cursor>, } }
+response! {
+    Cursors {
+        items: Vec<Cursor>,
+        /// Their cursors are missing.
+        unavailable_partitions: Vec<u32>,
+    }
+}
 body! {
     CursorCommit {
         /// The next offset to read.
@@ -45,12 +61,30 @@ async fn list_cursors(
     Query(filter): Query<CursorFilter>,
 ) -> Result<Json<Cursors>> {
     session.admin().refresh_metadata().await?;
-    let (cursors, mut items) = (session.cursors(&path.name()).await?, Vec::new());
-    for partition in filter.partition.map_or_else(|| (0..cursors.topic().partitions).collect(), |one| vec![one]) {
+    let cursors = &session.cursors(&path.name()).await?;
+    let partitions: Vec<u32> =
+        filter.partition.map_or_else(|| (0..cursors.topic().partitions).collect(), |one| vec![one]);
+    let count = partitions.len();
+    let partial = filter.partial;
+    let listings = stream::iter(partitions).map(|partition| async move {
+        let listing = async { cursors.list(partition).await.map_err(ApiError::from) };
+        match partial {
+            Some(true) => (partition, if_available_within(PARTITION_TIMEOUT, count, listing).await),
+            _ => (partition, listing.await.map(Some)),
+        }
+    });
+    let mut listings = listings.buffered(CONCURRENCY);
+    let mut items = Vec::new();
+    let mut unavailable_partitions = Vec::new();
+    while let Some((partition, listed)) = listings.next().await {
         if items.len() > MAX_LISTED {
             return Err(ApiError::invalid(format!("the topic has more than {MAX_LISTED} cursors; list one partition")));
         }
-        for cursor in cursors.list(partition).await? {
+        let Some(listed) = listed? else {
+            unavailable_partitions.push(partition);
+            continue;
+        };
+        for cursor in listed {
             items.push(Cursor {
                 name: cursor.name,
                 partition,
@@ -59,7 +93,7 @@ async fn list_cursors(
             });
         }
     }
-    Ok(Json(Cursors { items }))
+    Ok(Json(Cursors { items, unavailable_partitions }))
 }
 
 /// Commit a cursor

@@ -1,6 +1,6 @@
 //! A topic's dead letters: listing them, and moving them back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use axum::Json;
@@ -47,7 +47,7 @@ async fn list_dead_letters(
     check_rate(&session, &source, Quota::ReadRate).await?;
     let listed = Mutex::new(BTreeSet::new());
     let is_first_copy = |id: &str| listed.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned());
-    let mut all = Messages { items: Vec::new(), more: false };
+    let mut all = Messages { items: Vec::new(), more: false, unavailable_partitions: BTreeMap::new() };
     for target in letters.topics() {
         let is_own = |message: &PeekedMessage| {
             letters.contains(target, &message.record) && death_id(&message.record.headers).is_none_or(is_first_copy)
@@ -61,6 +61,7 @@ async fn list_dead_letters(
         if let Some(found) = unless_missing(peek(&session, (target, DEFAULT_GROUP), query, is_own).await)? {
             all.items.extend(found.items);
             all.more = found.more;
+            all.unavailable_partitions.extend(found.unavailable_partitions);
         }
     }
     Ok(Json(all.decoded(&session, query.presentation(&session)).await))

@@ -251,6 +251,8 @@ parameters! {
         max_value_bytes: Option<u32>,
         /// Adds `key_decoded` and `value_decoded` through the node's schema registry. Default: false.
         decode: Option<bool>,
+        /// Leave out unavailable partitions instead of failing.
+        partial: Option<bool>,
     }
 }
 response! {
@@ -271,6 +273,8 @@ response! {
         items: Vec<Message>,
         /// The listing ended before the last message.
         more: bool,
+        /// The partitions whose messages are missing, by the full name of their topic.
+        unavailable_partitions: BTreeMap<String, Vec<u32>>,
     }
 }
 
@@ -295,13 +299,19 @@ pub(super) async fn peek(
     is_wanted: impl Fn(&PeekedMessage) -> bool,
 ) -> Result<Messages> {
     let limit = bounded("limit", query.limit.unwrap_or(100), 1..=PAGE)? as usize;
-    let mut peek = session.work_groups(topic).await?.peek(group).await?;
+    let groups = session.work_groups(topic).await?;
+    let mut peek =
+        if query.partial == Some(true) { groups.peek_available(group).await? } else { groups.peek(group).await? };
+    let mut unavailable_partitions = BTreeMap::new();
+    if !peek.unavailable_partitions().is_empty() {
+        unavailable_partitions.insert(groups.topic().name.clone(), peek.unavailable_partitions().to_vec());
+    }
     let amqp_name = crate::names::amqp_name(&*session.api.view()?, topic);
     let (mut items, mut bytes, mut examined) = (Vec::new(), 0, 0);
     while let Some(message) = peek.next().await? {
         examined += 1;
         if items.len() == limit || bytes >= MAX_RESPONSE_BYTES || examined > MAX_EXAMINED {
-            return Ok(Messages { items, more: true });
+            return Ok(Messages { items, more: true, unavailable_partitions });
         }
         if is_wanted(&message) {
             let record = Record::received(message.record, query.presentation(session));
@@ -315,7 +325,7 @@ pub(super) async fn peek(
             });
         }
     }
-    Ok(Messages { items, more: false })
+    Ok(Messages { items, more: false, unavailable_partitions })
 }
 
 /// List a work group's unsettled messages without leasing them

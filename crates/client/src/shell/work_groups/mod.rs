@@ -140,6 +140,11 @@ impl WorkGroups {
         Ok(Peek::new(self.clone(), group, &self.stats(group).await?))
     }
 
+    /// Like [`peek`](Self::peek), without the partitions that are [unavailable](Peek::unavailable_partitions) now.
+    pub async fn peek_available(&self, group: &str) -> Result<Peek, ClientError> {
+        Ok(Peek::of_available(self.clone(), group, self.available_stats(group).await?))
+    }
+
     /// Removes all of a group's unsettled messages, leased ones included, and returns their number.
     pub async fn purge(&self, group: &str) -> Result<u64, ClientError> {
         let mut discarded = 0;

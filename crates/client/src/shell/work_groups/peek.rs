@@ -11,6 +11,7 @@ use super::WorkGroups;
 use crate::core::Resend;
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
+use crate::shell::Partial;
 
 /// Messages per listing; the most that brokers allow.
 const PAGE: u32 = 1_000;
@@ -33,6 +34,7 @@ pub struct Peek {
     group: String,
     /// The offsets that remain to be listed, by partition.
     ranges: Vec<Range<u64>>,
+    unavailable: Vec<u32>,
     chosen: Option<BTreeSet<(u32, Offset)>>,
     partition: u32,
     listed: VecDeque<proto::MessageSummary>,
@@ -43,7 +45,27 @@ impl Peek {
     pub(super) fn new(groups: WorkGroups, group: &str, stats: &[proto::DescribeWorkOk]) -> Self {
         let ranges = stats.iter().map(|stats| stats.first_unsettled..stats.high_watermark).collect();
         let (listed, fetched) = Default::default();
-        Self { groups, group: group.to_owned(), ranges, chosen: None, partition: 0, listed, fetched }
+        Self {
+            groups,
+            group: group.to_owned(),
+            ranges,
+            unavailable: Vec::new(),
+            chosen: None,
+            partition: 0,
+            listed,
+            fetched,
+        }
+    }
+
+    pub(super) fn of_available(groups: WorkGroups, group: &str, mut stats: Partial<proto::DescribeWorkOk>) -> Self {
+        let partitions = 0..groups.topic.partitions;
+        let all = Vec::from_iter(partitions.map(|partition| stats.available.remove(&partition).unwrap_or_default()));
+        Self { unavailable: stats.unavailable, ..Self::new(groups, group, &all) }
+    }
+
+    /// The partitions that [`WorkGroups::peek_available`] has left out, in ascending order.
+    pub fn unavailable_partitions(&self) -> &[u32] {
+        &self.unavailable
     }
 
     /// Leaves out all messages but these.
