@@ -383,6 +383,8 @@ def test_responses_have_the_types_that_keda_and_rabbitmqadmin_decode(api):
         peer.channel().consume("jobs")
         channel = api.get("consumers/VHOST")[0]["channel_details"]
         check(channel, {str: "name connection_name node peer_host user", int: "number peer_port"})
+        # An idle queue has no rates until its leader has a complete sample.
+        until(lambda: "publish_details" in api.get("queues/VHOST/jobs")["message_stats"])
         for path, fields in required.items():
             response = api.get(path)
             check(response[0] if isinstance(response, list) else response, fields)

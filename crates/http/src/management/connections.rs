@@ -10,7 +10,7 @@ use lockgate_wire::proto::{ChannelDetails, ClientDetails, ConnectionSummary};
 use serde_json::{Value, json};
 
 use super::call::{Call, no_content, node_name, not_found, unknown_route};
-use super::listing::{list, single};
+use super::listing::{list_partial, single};
 use super::vhosts;
 use crate::error::{ApiError, Result};
 use crate::routes::monitoring::inspect;
@@ -42,11 +42,13 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
             admin.close(one.id).await?;
         }
     }
-    // A caller would take a missing connection for a closed one, and RabbitMQ's lists cannot say that they are partial.
-    if let Some(node) = unknown.first().filter(|_| !is_named || all.is_empty()) {
+    // A caller would take a missing connection for a closed one, unless it has asked for a partial list.
+    let is_complete = unknown.is_empty() || (is_named && !all.is_empty());
+    let allows_partial = method == "GET" && !is_named && call.flag("partial")?;
+    if let Some(node) = unknown.first().filter(|_| !is_complete && !allows_partial) {
         let message = format!(
-            "the connections of node {node} are unknown, because it does not respond or runs 0.5.0; retry, or use \
-             `lockgate connection`, which shows a partial list"
+            "the connections of node {node} are unknown, because it does not respond or runs 0.5.0; retry, or get a \
+             partial list with `partial=true` or `lockgate connection list`"
         );
         return Err(ApiError::new(ErrorKind::Recovering, message));
     }
@@ -56,10 +58,12 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
     let channels = || all.iter().flat_map(|one| one.details.channels.iter().map(|own| one.channel_row(call, own)));
     match (method, path) {
         ("GET", ["connections"] | ["connections", "username", _] | ["vhosts", _, "connections"]) => {
-            list(call, all.iter().map(|one| one.row(call)).collect())
+            list_partial(call, all.iter().map(|one| one.row(call)).collect(), !is_complete)
         }
         ("GET", ["connections", _]) => single(call, all[0].row(call)),
-        ("GET", ["channels"] | ["connections" | "vhosts", _, "channels"]) => list(call, channels().collect()),
+        ("GET", ["channels"] | ["connections" | "vhosts", _, "channels"]) => {
+            list_partial(call, channels().collect(), !is_complete)
+        }
         ("GET", ["channels", name]) => single(call, channels().find(|row| row["name"] == *name).ok_or_else(not_found)?),
         ("DELETE", ["connections", _] | ["connections", "username", _]) => Ok(no_content()),
         _ => Err(unknown_route(method)),

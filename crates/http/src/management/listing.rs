@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use axum::http::HeaderValue;
 use axum::response::Response;
 use lockgate_catalog::amqp::Pattern;
 use lockgate_wire::name::shown;
@@ -84,6 +85,15 @@ pub(super) fn list(call: &Call, rows: Vec<Value>) -> Result<Response> {
     let mut listing = Listing::filter(call, rows)?;
     listing.select_page()?;
     listing.respond()
+}
+
+/// RabbitMQ's lists cannot say that rows are missing, so a header does.
+pub(super) fn list_partial(call: &Call, rows: Vec<Value>, is_partial: bool) -> Result<Response> {
+    let mut response = list(call, rows)?;
+    if is_partial {
+        response.headers_mut().insert("lockgate-partial", HeaderValue::from_static("true"));
+    }
+    Ok(response)
 }
 
 pub(super) fn single(call: &Call, row: Value) -> Result<Response> {

@@ -17,7 +17,7 @@ mod listing;
 mod messages;
 mod policies;
 mod queues;
-mod statistics;
+pub(crate) mod statistics;
 mod tags;
 mod users;
 mod vhost_metadata;

@@ -12,7 +12,7 @@ use lockgate_wire::{ErrorKind, TopicId};
 use serde_json::{Value, json};
 
 use super::call::{Call, no_content, node_name, not_found, stored, unknown_route};
-use super::listing::{Listing, list, single};
+use super::listing::{Listing, list_partial, single};
 use super::statistics::{Counts, leader, message_stats, rates};
 use super::{fields, vhosts};
 use crate::error::{ApiError, Result};
@@ -126,8 +126,6 @@ async fn add_statistics(
     }
     let selected: BTreeSet<&str> = rows.iter().filter_map(|row| row["topic"].as_str()).collect();
     queues.retain(|queue| selected.contains(queue.topic.as_str()));
-    // Requests for queues without a leader would otherwise use up the time of the others.
-    queues.sort_by_cached_key(|queue| lacks_leader(call, queue));
     let (counts, rates) =
         tokio::join!(Counts::of_all(&call.session, &queues, is_single), rates(&call.session, &queues));
     // Autoscalers request one queue or a page, and would read a missing field as 0.
@@ -173,14 +171,17 @@ async fn list_consumers(call: &Call, namespace: Option<String>) -> Result<Respon
     let queues = call.session.amqp().queues(namespace.as_deref()).await?;
     let counts = Counts::of_all(&call.session, &queues, true).await;
     let (view, mut rows) = (call.session.api.view()?, Vec::new());
+    let allows_partial = call.flag("partial")?;
+    let mut is_partial = false;
     for queue in &queues {
         match counts.get(&queue.topic_id) {
             Some(counts) => rows.extend(consumers(call, queue, counts)),
-            None if view.topic(TopicId(queue.topic_id)).is_some() => return Err(unavailable(call, queue)),
-            None => {}
+            None if view.topic(TopicId(queue.topic_id)).is_none() => {}
+            None if allows_partial => is_partial = true,
+            None => return Err(unavailable(call, queue)),
         }
     }
-    list(call, rows)
+    list_partial(call, rows, is_partial)
 }
 
 /// Without native workers, which have neither a tag nor a channel.

@@ -24,6 +24,8 @@ pub(crate) struct Gathered {
     /// The sum of the nodes' reports.
     pub(crate) report: proto::ReadActivityOk,
     pub(crate) unavailable_nodes: Vec<u32>,
+    /// The nodes whose last sample is incomplete.
+    pub(crate) partial_nodes: Vec<u32>,
     /// The times of the points that a responding node lacks since its restart, or in which a removed node had a share.
     partial_times: BTreeSet<i64>,
 }
@@ -42,10 +44,12 @@ pub(crate) async fn gather(session: &Session, request: proto::ReadActivity) -> R
     let (mut sum, mut unavailable) =
         (proto::ReadActivityOk::default(), stopped.iter().map(|(id, _)| id.0).collect::<Vec<_>>());
     let mut sampled: Vec<BTreeSet<i64>> = Vec::new();
+    let mut partial_nodes = Vec::new();
     for (node, report) in reports.await {
         match report.map_err(ApiError::from) {
             Ok((report @ proto::ReadActivityOk { .. }, _)) => {
                 sampled.push(report.history.keys().copied().collect());
+                partial_nodes.extend(report.is_partial.then_some(node));
                 sum.add(report);
             }
             Err(error) if node == own.0 => return Err(error),
@@ -56,7 +60,7 @@ pub(crate) async fn gather(session: &Session, request: proto::ReadActivity) -> R
         sum.history[time].nodes as usize > sampled.len() || sampled.iter().any(|times| !times.contains(time))
     };
     let partial_times = sum.history.keys().copied().filter(is_partial).collect();
-    Ok(Gathered { report: sum, unavailable_nodes: unavailable, partial_times })
+    Ok(Gathered { report: sum, unavailable_nodes: unavailable, partial_nodes, partial_times })
 }
 
 response! {
@@ -228,7 +232,7 @@ async fn get_activity_history(session: Session, Query(selection): Query<Selectio
     if let Some(group) = &selection.group {
         request.group = TopicName::parse(&names::group(group))?.to_string();
     }
-    let Gathered { report, unavailable_nodes, partial_times } = gather(&session, request).await?;
+    let Gathered { report, unavailable_nodes, partial_times, .. } = gather(&session, request).await?;
     // Only its coordinator reports a group's lag.
     let needs_all_nodes = selection.group.is_none();
     let items = report.history.into_iter().map(|(time_ms, point)| ActivityPoint {

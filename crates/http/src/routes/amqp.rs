@@ -1,34 +1,27 @@
 //! AMQP's exchanges, bindings and queues.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use futures_util::stream::{self, StreamExt};
 use lockgate_amqp::codec::Table;
 use lockgate_amqp::text::{arguments_from_json, arguments_from_table, arguments_to_json, arguments_to_table};
 use lockgate_wire::amqp::{Arguments, NOT_FOUND, vhost_of};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::amqp_value::Value as Argument;
 use lockgate_wire::proto::{self, AmqpListing};
-use lockgate_wire::queue::DEFAULT_GROUP;
 use serde_json::Value;
-use tokio::time::{Instant, timeout_at};
 use utoipa_axum::routes;
 
 use super::{NamespacePath, Page, Routes, vhost};
 use crate::error::{ApiError, Result, malformed};
 use crate::extract::{Body, Path, Query};
 use crate::json::{all, node_id, text};
+use crate::management::statistics::Counts;
 use crate::session::Session;
 
-/// The queues whose leaders are asked at once.
-const CONCURRENCY: usize = 32;
-/// The time for the message counts of one response.
-const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Many JSON parsers round an integer above this.
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
@@ -330,15 +323,11 @@ pub(super) async fn read_page(
 }
 
 async fn with_counts(session: &Session, queues: Vec<proto::ListedAmqpQueue>) -> Vec<AmqpQueue> {
-    let deadline = Instant::now() + COUNTS_TIMEOUT;
-    let described = stream::iter(queues).map(|listed| async move {
-        let counts = match Instant::now() < deadline {
-            true => timeout_at(deadline, count(session, listed.topic_id, listed.partitions))
-                .await
-                .ok()
-                .and_then(|counts| counts.ok()),
-            false => None,
-        };
+    let counts = Counts::of_all(session, &queues, false).await;
+    let described = queues.into_iter().map(|listed| {
+        let counts = counts.get(&listed.topic_id).map(|&Counts { ready, leased, waiting, consumers, .. }| {
+            AmqpQueueCounts { ready, leased, waiting, consumers }
+        });
         let queue = listed.queue.unwrap_or_default();
         AmqpQueue {
             namespace: queue.namespace,
@@ -355,24 +344,9 @@ async fn with_counts(session: &Session, queues: Vec<proto::ListedAmqpQueue>) -> 
             counts,
         }
     });
-    // Unordered, so that a queue without a leader does not hold up the others.
-    let mut queues: Vec<AmqpQueue> = described.buffer_unordered(CONCURRENCY).collect().await;
+    let mut queues: Vec<AmqpQueue> = described.collect();
     queues.sort_unstable_by(|one, other| one.topic.cmp(&other.topic));
     queues
-}
-
-async fn count(session: &Session, topic_id: u64, partitions: u32) -> Result<AmqpQueueCounts> {
-    let mut counts = AmqpQueueCounts { ready: 0, leased: 0, waiting: 0, consumers: 0 };
-    for partition in 0..partitions {
-        let request = proto::DescribeWork { topic_id, partition, group: DEFAULT_GROUP.into(), ..Default::default() };
-        let work: proto::DescribeWorkOk = session.read(request).await?;
-        counts.ready += work.ready;
-        counts.leased += work.leased;
-        counts.waiting += work.delayed + work.blocked;
-        // A consumer is a member of every partition.
-        counts.consumers = counts.consumers.max(work.consumers);
-    }
-    Ok(counts)
 }
 
 pub(super) fn to_json(arguments: &Arguments) -> BTreeMap<String, Value> {
