@@ -4,11 +4,16 @@ use lockgate_command::Failure;
 
 /// A sum that may lack partitions. A lower bound of zero says nothing.
 pub(crate) fn at_least(sum: u64, text: String, unavailable: &[u32]) -> String {
-    match (unavailable, sum) {
-        ([], _) => text,
-        (_, 0) => "unknown".into(),
-        _ => format!(">={text}"),
-    }
+    if unavailable.is_empty() { text } else { lower_bound(sum, &text) }
+}
+
+/// The partitions that a node leads, given the number of its partitions whose leader is unknown.
+pub(crate) fn leads(known: u32, unknown_leaders: u32) -> String {
+    if unknown_leaders == 0 { known.to_string() } else { lower_bound(known.into(), &known.to_string()) }
+}
+
+fn lower_bound(sum: u64, text: &str) -> String {
+    if sum == 0 { "unknown".into() } else { format!(">={text}") }
 }
 
 /// Fails if any of the partitions or coordinators, which `noun` names, is unavailable.

@@ -35,6 +35,7 @@ pub struct Queries<'a> {
 struct Load {
     leads: u32,
     holds: u32,
+    unknown_leaders: u32,
 }
 
 impl Queries<'_> {
@@ -106,10 +107,16 @@ impl Queries<'_> {
     fn nodes(&self) -> proto::ListNodesOk {
         let mut loads: BTreeMap<NodeId, Load> = BTreeMap::new();
         for assignment in self.view.assignments() {
-            if let Some(leader) = self.leader(assignment) {
+            let leader = self.leader(assignment);
+            if let Some(leader) = leader {
                 loads.entry(leader).or_default().leads += 1;
             }
-            assignment.replicas.iter().for_each(|placed| loads.entry(placed.node).or_default().holds += 1);
+            for placed in &assignment.replicas {
+                let load = loads.entry(placed.node).or_default();
+                load.holds += 1;
+                // A node knows what it leads itself.
+                load.unknown_leaders += u32::from(leader.is_none() && placed.node != self.env.node.node);
+            }
         }
         let config = &self.env.node;
         let configured =
@@ -139,7 +146,7 @@ impl Queries<'_> {
         }
     }
 
-    fn node(&self, node: NodeId, Load { leads, holds }: Load) -> proto::NodeSummary {
+    fn node(&self, node: NodeId, Load { leads, holds, unknown_leaders }: Load) -> proto::NodeSummary {
         let config = &self.env.node;
         let known = self.view.nodes.get(&node);
         let listener =
@@ -158,6 +165,7 @@ impl Queries<'_> {
             incarnation: known.map_or(0, |known| known.incarnation),
             leads,
             holds,
+            unknown_leaders,
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             is_private: known.is_some_and(|known| known.is_private),
             leads_catalog: self.peers.is_none() || self.router.leaders.of(CATALOG) == Some(node),

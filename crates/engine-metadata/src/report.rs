@@ -150,6 +150,7 @@ fn count(nodes: &mut BTreeMap<NodeId, proto::NodeStatus>, assignment: &Assignmen
         status.holds += 1;
         status.preferred += u32::from(assignment.preferred_leader == placed.node);
         status.leads += u32::from(leads);
+        status.unknown_leaders += u32::from(leader.is_none());
         status.leads_alone += u32::from(leads && assignment.replicas.len() == 1);
     }
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::backup;
 use crate::node::{intent_name, membership, state_name};
+use crate::partial::leads;
 use crate::time::time_text;
 
 pub(super) fn status_text(health: &Health) -> String {
@@ -80,7 +81,7 @@ fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 9]> {
             membership(known_state(node), node.intent()),
             catalog.into(),
             node.heartbeat_age_ms.map_or("unknown".into(), |ms| format!("{:.1} s ago", ms as f64 / 1e3)),
-            node.leads.to_string(),
+            leads(node.leads, node.unknown_leaders),
             node.holds.to_string(),
             node.replica_bytes.map_or("-".into(), |bytes| output::bytes(bytes as f64)),
             disk_use(node).unwrap_or("-".into()),
@@ -119,6 +120,7 @@ pub(super) fn status_json(health: &Health) -> Value {
             "voter": node.is_voter, "heartbeat_age_ms": node.heartbeat_age_ms, "eligible": node.ineligible.is_empty(),
             "ineligible_reasons": node.ineligible, "cannot_reach": node.cannot_reach, "leads": node.leads,
             "holds": node.holds, "preferred": node.preferred, "leads_alone": node.leads_alone,
+            "unknown_leaders": node.unknown_leaders,
             "disk_capacity_bytes": node.disk_capacity_bytes, "disk_free_bytes": node.disk_free_bytes,
             "replica_bytes": node.replica_bytes, "leader_bytes_per_second": node.leader_bytes_per_second,
             "catalog_version": Some(node.catalog_version).filter(|version| *version != 0),

@@ -7,6 +7,7 @@ use lockgate_wire::proto::{ListNodesOk, NodeListener, NodeStatus, NodeSummary, R
 use serde_json::{Map, Value, json};
 
 use super::member::{self, Statuses};
+use crate::partial::leads;
 use crate::time::duration;
 
 pub(super) fn list_text(listed: &ListNodesOk) -> String {
@@ -17,7 +18,7 @@ pub(super) fn list_text(listed: &ListNodesOk) -> String {
             clients(node, listed.answered_by == node.node_id),
             start(node),
             version(node).into(),
-            node.leads.to_string(),
+            leads(node.leads, node.unknown_leaders),
             node.holds.to_string(),
             roles,
             membership,
@@ -56,7 +57,7 @@ pub(super) fn describe_text(
         member::text(node, status),
         start(node),
         version(node),
-        node.leads,
+        leads(node.leads, node.unknown_leaders),
         output::count(node.holds.into(), "partition"),
     );
     let unseen = (node.holds as usize).saturating_sub(replicas.len());
@@ -111,6 +112,7 @@ fn node_json(node: &NodeSummary, status: Option<&NodeStatus>, answers: bool) -> 
         ("start", json!(node.incarnation)),
         ("version", json!(Some(&node.version).filter(|version| !version.is_empty()))),
         ("leads", json!(node.leads)),
+        ("unknown_leaders", json!(node.unknown_leaders)),
         ("holds", json!(node.holds)),
         ("leads_catalog", json!(node.leads_catalog)),
     ];

@@ -11,7 +11,8 @@ const MAX_NAMED: usize = 5;
 
 pub(super) fn list_text(list: &TransactionList, all: bool) -> String {
     if list.transactions.is_empty() {
-        return format!("found no {}", if all { "transactional ids" } else { "unfinished transactions" });
+        let scope = if list.unchecked.is_empty() { "" } else { " in the partitions that responded" };
+        return format!("found no {}{scope}", if all { "transactional ids" } else { "unfinished transactions" });
     }
     let row = |one: &Transaction| {
         [

@@ -96,6 +96,8 @@ response! {
         leads_catalog: bool,
         /// The partitions that it leads.
         leads: u32,
+        /// Its partitions whose leader is unknown. Unless this is 0, `leads` is a lower bound.
+        unknown_leaders: u32,
         /// The replicas that it hosts.
         holds: u32,
         /// Of its data directory's volume. This and the next three are null unless it reports to a catalog leader.
@@ -142,6 +144,7 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
             is_voter: node.is_voter,
             leads_catalog: node.node_id == cluster.catalog_leader,
             leads: node.leads,
+            unknown_leaders: node.unknown_leaders,
             holds: node.holds,
             disk_capacity_bytes: status.disk_capacity_bytes,
             disk_free_bytes: status.disk_free_bytes,
