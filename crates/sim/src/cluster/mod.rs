@@ -9,6 +9,7 @@ mod clients;
 mod elastic;
 mod faults;
 mod forwarding;
+mod group_expiry;
 mod lasting;
 mod layout;
 mod logs;
@@ -248,6 +249,7 @@ impl Cluster {
         let mut site_rng = Rng::new(seed ^ 0x7369_7465);
         let mut trigger_rng = Rng::new(seed ^ 0x6a_6f69_6e69_6e67);
         let mut plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut trigger_rng);
+        group_expiry::configure(seed, &mut plan);
         let store = Store::draw(seed, &mut plan);
         let machines = plan.nodes.iter().map(|config| Machine::new(config.clone(), &mut rng)).collect();
         let clients = vec![ClientSlot::new(topic_creator(plan.topics.clone(), rng.fork()))];

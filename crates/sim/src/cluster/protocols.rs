@@ -3,7 +3,7 @@
 use lockgate_engine::DropReason;
 
 use super::elastic::Scenario;
-use super::{Cluster, SimEvent};
+use super::{Cluster, SimEvent, group_expiry};
 use crate::frontends::Protocol;
 use crate::history::{
     AccountingEvent, AmqpEvent, AmqpQueue, ChannelEvent, ClientNo, CounterEvent, KafkaTransactionEvent, ListEvent,
@@ -39,6 +39,7 @@ pub(super) fn add_oracles(cluster: &mut Cluster) {
         oracles.extend(accounting);
     }
     oracles.extend(stream_oracles(seed, first + oracles.len() as ClientNo));
+    oracles.extend(group_expiry::oracle(seed, &cluster.plan, first + oracles.len() as ClientNo));
     oracles.into_iter().for_each(|actor| cluster.add_client(actor));
 }
 
@@ -118,6 +119,7 @@ pub(super) fn counted_as(observation: &Observation) -> Option<&'static str> {
         Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::Restored)) => "accounted restored messages",
         Observation::Accounting(AccountingEvent::Drained(..)) => "accounted queues",
         Observation::Accounting(AccountingEvent::Purged(_)) => "queue purges",
+        Observation::Accounting(AccountingEvent::GroupExpired) => "group expiries",
         Observation::Accounting(AccountingEvent::Covered(variant)) => variant,
         _ => return None,
     })

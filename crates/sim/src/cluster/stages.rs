@@ -68,7 +68,7 @@ const CHECK_INTERVAL: Time = SECOND / 4;
 
 /// Selects the random stream of the group workload. The value leaves the workload out of the regression seeds that
 /// predate it.
-const GROUPS_STREAM: u64 = 0x6772_6f75_064c_9600;
+pub(super) const GROUPS_STREAM: u64 = 0x6772_6f75_064c_9600;
 
 /// The length of a frame's prefix: its checksum and how it was written, which may differ between nodes.
 const VARIES_BYTES: usize = 8;

@@ -2,6 +2,8 @@
 
 use lockgate_engine::DropReason;
 
+use crate::time::Time;
+
 /// A queue of the workload, unique in the run.
 pub type QueueNo = u32;
 /// Dropped messages, indexed by [`DropReason`].
@@ -93,6 +95,13 @@ pub enum AccountingEvent {
     Drained(QueueNo, Option<QueueTotals>),
     /// A shard that is ending has counted these drops.
     Counted(Drops),
+    /// The expiring group had its offset, and a commit or a member, at this time or later.
+    GroupUsed {
+        /// When the request that proves it was sent.
+        since: Time,
+    },
+    /// That group's offset is gone.
+    GroupExpired,
     /// A variant of the workload has run. Only the run's summary uses this.
     Covered(&'static str),
 }

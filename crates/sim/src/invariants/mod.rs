@@ -32,6 +32,7 @@ mod filters_omit_no_match;
 pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
 mod generations_fence_commits;
+mod groups_expire_only_when_idle;
 mod groups_skip_no_new_record;
 mod high_watermark_never_falls;
 pub mod journal_writes_are_independent;
@@ -218,6 +219,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<one_owner_per_partition::OneOwnerPerPartition>::default(),
         Box::<only_owners_commit::OnlyOwnersCommit>::default(),
         Box::<commits_are_durable::CommitsAreDurable>::default(),
+        Box::<groups_expire_only_when_idle::GroupsExpireOnlyWhenIdle>::default(),
         Box::<groups_skip_no_new_record::GroupsSkipNoNewRecord>::default(),
         Box::<kafka_records_are_stored_once_in_order::KafkaRecordsAreStoredOnceInOrder>::default(),
         Box::<kafka_groups_resume_at_their_commit::KafkaGroupsResumeAtTheirCommit>::default(),

@@ -40,7 +40,7 @@ mod topics;
 mod transactions;
 
 pub(crate) use self::transactions::metered_interpreter;
-pub use accounting::{AccountingScope, accounting_oracles};
+pub use accounting::{AccountingScope, GROUP_EXPIRY, accounting_oracles, group_expiry_oracle};
 pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, exclusive_queue_holder, has_amqp};
 pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};

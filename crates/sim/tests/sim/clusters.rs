@@ -127,6 +127,20 @@ fn seeds_with_kafka_transactions_pass() {
     }
 }
 
+#[test]
+fn seeds_with_expiring_groups_pass() {
+    let mut faults = Counts::default();
+    for seed in [32, 42, 46, 96] {
+        let outcome = run(seed, false);
+        assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
+        faults += &outcome.faults;
+    }
+    let summary = faults.to_string();
+    for name in ["group expiries", "offsets kept by members"] {
+        assert!(summary.contains(name), "no {name}: {summary}");
+    }
+}
+
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
 const REGRESSIONS: [(u64, &str); 50] = [

@@ -201,7 +201,7 @@ impl Invariant for EveryMessageIsAccountedFor {
                 }
             }
             AccountingEvent::Counted(drops) => self.counted.iter_mut().zip(drops).for_each(|(sum, one)| *sum += one),
-            AccountingEvent::Covered(_) => {}
+            AccountingEvent::GroupUsed { .. } | AccountingEvent::GroupExpired | AccountingEvent::Covered(_) => {}
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! Each client uses a few queues in turn, and has one *sink* for their dead letters. After the faults it drains them all.
 
 mod consumer;
+mod group_expiry;
 mod lifetimes;
 mod mirrors;
 mod native;
@@ -25,6 +26,7 @@ use std::task::Poll;
 
 use lockgate_amqp::codec::{QueueDeclare, QueueDelete};
 
+pub use self::group_expiry::{GROUP_EXPIRY, group_expiry_oracle};
 use self::owner::Owner;
 use self::plan::{Consumption, Plan};
 use self::publisher::Publisher;
