@@ -57,6 +57,7 @@ declare namespace Api {
     is_voter: boolean;
     leads_catalog: boolean;
     leads: number;
+    unknown_leaders: number;
     holds: number;
     zone: string | null;
     region: string | null;

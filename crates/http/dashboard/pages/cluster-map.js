@@ -38,7 +38,7 @@ function nodeCard(node, rates, total) {
     { key: node.id, class: tone },
     h("div.line", h("strong", `Node ${node.id}`), badge(state, tone)),
     h("small.muted", tags.join(" · ") || node.roles.join(" · ")),
-    line("Leads", `${count(node.leads)} of ${count(node.holds)}`),
+    line("Leads", `${atLeast(node.leads, node.unknown_leaders > 0)} of ${count(node.holds)}`),
     isDown(node)
       ? line("Down for", node.state_since_ms === 0 ? "unknown" : since(node.state_since_ms))
       : [

@@ -2,7 +2,19 @@
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, bytes, count, duration, isInternal, plural, sentence, shortName, since, time } from "../lib/format.js";
+import {
+  NONE,
+  atLeast,
+  bytes,
+  count,
+  duration,
+  isInternal,
+  plural,
+  sentence,
+  shortName,
+  since,
+  time,
+} from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { pollTraffic } from "../lib/traffic.js";
 import { confirm, perform } from "../ui/dialog.js";
@@ -80,7 +92,12 @@ const nodeTable = (refresh) =>
       { title: "State", cell: (node) => badge(...nodeState(node)), sort: (node) => nodeState(node)[0] },
       { title: "Visibility", class: "wide", cell: (node) => (node.is_private ? "private" : "public") },
       { title: "Zone", class: "wide nowrap", cell: (node) => node.zone ?? NONE, sort: (node) => node.zone ?? "" },
-      { title: "Leaders", class: "num wide", cell: (node) => count(node.leads), sort: (node) => node.leads },
+      {
+        title: "Leaders",
+        class: "num wide",
+        cell: (node) => atLeast(node.leads, node.unknown_leaders > 0),
+        sort: (node) => node.leads,
+      },
       { title: "Replicas", class: "num wide", cell: (node) => count(node.holds), sort: (node) => node.holds },
       { title: "Heartbeat", class: "num wide", cell: (node) => duration(node.heartbeat_age_ms) },
       { title: "Placement", class: "wide", cell: eligibility },
