@@ -81,12 +81,28 @@ struct Leaders {
     groups: BTreeSet<GroupId>,
     /// The tick at which the remote host was last heard.
     heard: u64,
+    /// That was after the last tick.
+    is_just_heard: bool,
     /// Wake notices that the remote host has not acknowledged.
     notices: VecDeque<(u64, GroupId)>,
     last_notice: u64,
 }
 
 impl Quiescence {
+    pub(super) fn ticks_before_heartbeat(&self) -> u64 {
+        let period = HEARTBEAT_TICKS as u64;
+        period - 1 - self.ticks % period
+    }
+
+    /// Adds the skipped ticks before a late one. A leader that was heard meanwhile counts as heard with the late tick,
+    /// so that no promise to it is shortened.
+    pub(super) fn catch_up(&mut self, skipped: u64) {
+        for leaders in self.leaders.values_mut().filter(|leaders| leaders.is_just_heard) {
+            leaders.heard = self.ticks + skipped + 1;
+        }
+        self.ticks += skipped;
+    }
+
     /// Reports every group as woken, because the host has stopped.
     pub(super) fn abandon(&mut self) {
         self.woken.extend(self.groups.keys());
@@ -187,6 +203,7 @@ impl Host {
         self.quiescence.ticks += 1;
         self.quiescence.now = now;
         let ticks = self.quiescence.ticks;
+        self.quiescence.leaders.values_mut().for_each(|leaders| leaders.is_just_heard = false);
         let is_silent = |since: u64| ticks - since >= SILENCE_TICKS;
         let followers = self.quiescence.followers.values().filter(|followers| is_silent(followers.responded_at));
         let leaders = self.quiescence.leaders.values().filter(|leaders| is_silent(leaders.heard));
@@ -228,11 +245,12 @@ impl Host {
                 number: self.seed.wrapping_add(quiescence.last_number),
                 groups: BTreeSet::new(),
                 heard: 0,
+                is_just_heard: false,
                 notices: VecDeque::new(),
                 last_notice: 0,
             }
         });
-        leaders.heard = quiescence.ticks;
+        (leaders.heard, leaders.is_just_heard) = (quiescence.ticks, true);
         leaders.notices.retain(|(_, woken)| *woken != group);
         leaders.groups.insert(group);
         let response = state.node.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
@@ -278,7 +296,7 @@ impl Host {
         let Some(leaders) = self.quiescence.leaders.get_mut(&(from, by)).filter(|leaders| leaders.number == at) else {
             return;
         };
-        leaders.heard = ticks;
+        (leaders.heard, leaders.is_just_heard) = (ticks, true);
         leaders.notices.retain(|(number, _)| *number > heard);
         let awake = leaders.notices.iter().copied().collect();
         let message = Message::PulseSeen { by, at, sent, awake };

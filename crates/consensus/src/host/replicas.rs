@@ -206,18 +206,34 @@ impl Host {
 
     /// When [`Host::tick`] is due; `None` while no group here has other replicas.
     pub fn next_tick(&self) -> Option<MonoTime> {
-        let has_others = !self.ticking.is_empty() || !self.quiescence.is_empty();
-        (has_others && !self.poisoned).then_some(self.next_tick)
+        self.has_ticks().then(|| self.next_tick.plus_ms(self.skippable_ticks() * TICK_MS))
+    }
+
+    #[inline]
+    fn has_ticks(&self) -> bool {
+        (!self.ticking.is_empty() || !self.quiescence.is_empty()) && !self.poisoned
+    }
+
+    /// While all groups are quiesced, only the ticks of coalesced heartbeats need a round.
+    fn skippable_ticks(&self) -> u64 {
+        if self.ticking.is_empty() { self.quiescence.ticks_before_heartbeat() } else { 0 }
     }
 
     /// Advances by at most one tick, and never by two within [`TICK_MS`], so that no timeout expires early after the
-    /// node was paused. The clock must keep running while the machine is suspended.
+    /// node was paused. Quiesced groups also get the ticks that needed no round. The clock must keep running while the machine is suspended.
     #[inline]
     pub fn tick(&mut self, now: MonoTime) {
-        if self.next_tick().is_none_or(|due| now < due) {
+        if !self.has_ticks() || now < self.next_tick {
             return;
         }
-        self.next_tick = now.plus_ms(TICK_MS);
+        let due = std::mem::replace(&mut self.next_tick, now.plus_ms(TICK_MS));
+        if self.ticking.is_empty() && now > due {
+            let skipped = (now.ms_since(due) / TICK_MS).min(self.skippable_ticks());
+            self.quiescence.catch_up(skipped);
+            // Otherwise each round between two heartbeats would delay the second one.
+            let next = due.plus_ms((skipped + 1) * TICK_MS);
+            self.next_tick = if next > now { next } else { self.next_tick };
+        }
         self.sending.retain(|_, until| now < *until);
         for group in &self.ticking {
             let Some(state) = self.groups.get_mut(group) else { continue };
