@@ -53,7 +53,7 @@ impl ReplicaWatch {
         if self.deadline(cx.env).is_none_or(|at| at > now) {
             return None;
         }
-        self.next_check = now.plus_ms(REPLACE_EVERY_MS);
+        self.next_check = cx.env.next_period(REPLACE_EVERY_MS);
         // A node can announce leaderships and fail before a link to it is up. No link then goes down.
         let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
         gone.for_each(|node| router.leaders.lost_if_leading(node));

@@ -73,6 +73,8 @@ const PUBLISH_EVERY_MS: u64 = 250;
 /// 1/`PUBLISH_COST_RATIO` of the shard's time.
 const PUBLISH_EVERY_MS_MAX: u64 = 1_000;
 const PUBLISH_COST_RATIO: u64 = 400;
+/// In a cluster, the next ping causes a round within this much more time, so an idle shard need not wake to publish.
+const PUBLISH_SLACK_MS: u64 = 300;
 /// The periods of the load that other shards see, and of the engine's. An idle shard has a round every second.
 const LOAD_PERIODS_MS: [u64; 2] = [100, 950];
 
@@ -366,7 +368,8 @@ impl<D: Driver> ShardLoop<D> {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
-        let publish_at = self.unpublished.then_some(self.publish_at);
+        let slack_ms = if self.has_peers { PUBLISH_SLACK_MS } else { 0 };
+        let publish_at = self.unpublished.then(|| self.publish_at.plus_ms(slack_ms));
         let deadlines =
             [engine, self.driver.next_deadline(), self.translators.deadline(), self.http.deadline(), publish_at];
         let next = MonoTime::earliest(deadlines).map(|deadline| until(now, deadline));
