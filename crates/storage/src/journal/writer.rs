@@ -197,7 +197,9 @@ impl JournalWriter {
         if length > self.write_capacity() || (count == 0 && !end && !mark) {
             return None;
         }
-        let open = if self.fits(length) && !self.is_roll_due() { None } else { Some(self.open_file()?) };
+        // A roll's small file cannot take a large record.
+        let rolls = self.is_roll_due() && self.large_write_bytes().is_none();
+        let open = if self.fits(length) && !rolls { None } else { Some(self.open_file()?) };
         Some(self.plan(count, end, open))
     }
 
@@ -318,6 +320,7 @@ impl JournalWriter {
             self.pending.drain(..count);
         }
         let offset = file.offset;
+        assert!(bytes as u64 <= file.left(), "a write of {bytes} bytes fits its file: {file:?}");
         file.offset += bytes as u64;
         file.chain = chain;
         let last = planned + count as u64;

@@ -11,6 +11,7 @@ mod invariants;
 mod large;
 mod overlap;
 mod recovery;
+mod roll;
 mod starts;
 mod writer;
 mod zero_fill;
