@@ -53,7 +53,9 @@ impl ReplicaWatch {
         if self.deadline(cx.env).is_none_or(|at| at > now) {
             return None;
         }
-        self.next_check = cx.env.next_period(REPLACE_EVERY_MS);
+        // Readiness waits for one whole period.
+        self.next_check =
+            if self.catch_up.is_over() { cx.env.next_period(REPLACE_EVERY_MS) } else { now.plus_ms(REPLACE_EVERY_MS) };
         // A node can announce leaderships and fail before a link to it is up. No link then goes down.
         let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
         gone.for_each(|node| router.leaders.lost_if_leading(node));

@@ -394,6 +394,10 @@ impl CatchUp {
         }
     }
 
+    pub fn is_over(&self) -> bool {
+        self.since.is_none()
+    }
+
     pub fn is_lagging(&self) -> bool {
         self.lagging > 0
     }
