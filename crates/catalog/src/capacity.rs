@@ -36,6 +36,13 @@ impl ReplicaCapacity {
         self.nodes.iter().filter(|(_, one)| one.held >= one.max).map(|(node, _)| *node)
     }
 
+    /// The nodes that cannot take their new replicas.
+    pub fn overfilled(&self, added: &Replicas) -> impl Iterator<Item = NodeId> {
+        let exceeds =
+            |(node, one): &(&NodeId, &NodeCapacity)| added.get(node).is_some_and(|count| one.held + count > one.max);
+        self.nodes.iter().filter(exceeds).map(|(node, _)| *node)
+    }
+
     /// Fails with `limit_reached` unless each node can take its new replicas.
     pub fn check(&self, added: &Replicas) -> Result<(), Error> {
         for (node, count) in added {

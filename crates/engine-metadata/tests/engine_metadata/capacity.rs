@@ -105,13 +105,14 @@ fn a_restore_that_does_not_fit_is_refused_before_it_starts() {
 }
 
 #[test]
-fn a_restore_leaves_out_a_topic_whose_placement_does_not_fit() {
-    // The other two nodes could hold it all, but it is spread evenly.
+fn a_restore_places_a_topic_on_the_nodes_that_have_memory() {
+    // An even spread would overfill the small node.
     let wide = proto::CreateTopic { replication_factor: 2, ..create("wide", 1_000) };
     let mut brokers = small_successor(Layout::Direct, &[wide, create("narrow", 1)]);
     brokers.run_job(&job(BackupAction::Restore)).unwrap();
     brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().is_done);
     let restore = brokers.backup_status().restore.unwrap();
-    assert!(restore.has_failed && restore.notes.concat().contains("wide was left out: node 1 holds"), "{restore:?}");
+    assert!(!restore.has_failed, "{restore:?}");
+    assert!(brokers.first_partition("wide").error.is_none());
     assert!(brokers.first_partition("narrow").error.is_none());
 }

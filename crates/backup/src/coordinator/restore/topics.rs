@@ -99,8 +99,16 @@ pub(in crate::coordinator) fn creation(
         notes.push(format!("topic {name}: this cluster's current policies apply instead of the backup's {policy:?}"));
     }
     let (kind, partitions) = (topic.kind, topic.partitions.len() as u32);
-    let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings };
-    Ok((plan::create_topic(&view, &world.limits, new, world.now.wall)?, notes))
+    loop {
+        let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings: settings.clone() };
+        let creation = plan::create_topic(&view, &world.limits, new, world.now.wall)?;
+        // The placement spreads replicas evenly, so a broker with little memory has to be left out of it.
+        let avoided = view.away.len();
+        view.away.extend(world.capacity.overfilled(&added_replicas(&creation)));
+        if view.away.len() == avoided {
+            return Ok((creation, notes));
+        }
+    }
 }
 
 /// A single queue gets this cluster's policies, but its messages keep the time to live that they had.
