@@ -8,7 +8,7 @@ use lockgate_engine_base::config::limits::{STATE_ENTRIES_DIVISOR, STATE_ENTRY_BY
 use lockgate_engine_base::runtime::{Env, Raft, journal_slot};
 use lockgate_engine_partition::partition::Partition;
 use lockgate_engine_partition::partition::replicas::Replicas;
-use lockgate_storage::journal::JournalKind;
+use lockgate_storage::journal::{BLOCK_BYTES, JournalKind};
 use lockgate_wire::MonoTime;
 
 use super::JOURNALS;
@@ -73,9 +73,8 @@ impl Growth {
         let backlog =
             journal.replay_bytes().min(self.reclaimed_at.map_or(u64::MAX, |at| journal.counters().bytes - at));
         let share = (config.max_bytes / u64::from(env.node.shards)).max(STATE_ENTRY_FILES * config.file_bytes);
-        // The smallest file is a little larger than one write.
-        let smallest = u64::from(config.max_write_bytes) / 4 * 5;
-        let is_quiet = backlog > smallest && recent.is_some_and(|bytes| bytes <= backlog / QUIET_DIVISOR);
+        let small_file_bytes = u64::from(config.max_write_bytes) + BLOCK_BYTES as u64;
+        let is_quiet = backlog > small_file_bytes && recent.is_some_and(|bytes| bytes <= backlog / QUIET_DIVISOR);
         let is_long = backlog > share;
         let is_blocked = || replicas.may_have_lost_data(raft) || env.is_stopping || env.disks.is_short(env);
         if !(is_quiet || is_long) || journal.needs_reclaim() || is_blocked() {

@@ -481,9 +481,9 @@ impl JournalWriter {
         self.files.len()
     }
 
-    /// The size of the files that a restart would read.
+    /// The size of the files that a restart would read, up to the end of the last write.
     pub fn replay_bytes(&self) -> u64 {
-        self.files.needed_bytes()
+        self.files.needed_bytes() - self.file.as_ref().map_or(0, Current::left)
     }
 
     /// The number of the file that is written, or will be.

@@ -97,6 +97,8 @@ impl SegmentLifecycle {
         log: &mut Log,
         result: &DiskResult<()>,
     ) {
+        // A failed seal is repeated with the regular maintenance.
+        self.is_urgent &= result.is_ok();
         let had_failed = log.segments.has_failed_sync();
         log.segments.sealed(result.as_ref().copied());
         if log.segments.has_failed_sync() && !had_failed {
