@@ -9,12 +9,17 @@ const HOUR_MS: u64 = 3_600_000;
 
 fn publish_run(q: &mut Queue, delay_ms: u64) {
     let delayed = vec![with_header(record("later"), header::DELAY, delay_ms); RUN / 10];
-    (0..10).for_each(|_| _ = q.publish_records(&delayed).unwrap());
+    for _ in 0..10 {
+        q.publish_records(&delayed).unwrap();
+        q.advance(10);
+    }
 }
 
 #[test]
 fn a_new_message_does_not_wait_for_the_delayed_ones_to_be_read() {
-    let mut q = Queue::standalone(&[]);
+    // Each batch extends the logged run.
+    let brokers = Brokers::with(Layout::Standalone, |config| config.limits.delayed_run_min = RUN as u64 / 10);
+    let mut q = Queue::on(brokers, TopicKind::Queue, &[]);
     publish_run(&mut q, HOUR_MS);
     q.advance(45_000);
     q.brokers.cluster.node(0).hold_reads = true;
@@ -43,7 +48,7 @@ fn messages_without_a_delay_keep_their_order_around_runs() {
         q.brokers.restart_gracefully();
         q.publish(&["c"]);
         let mut worker = q.worker(10);
-        assert_eq!((values(&q.drain(&mut worker)), q.counts()), (vec!["a", "b", "c"], [0, 2 * RUN as u64, 3, 0, 0]));
+        assert_eq!((values(&q.drain(&mut worker)), q.counts()), (vec!["a", "b", "c"], [0, 2 * RUN as u64, 0, 0, 0]));
     }
 }
 
