@@ -140,6 +140,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
 
 /// What stays as it is in a broker that does what it should, and why.
 const NOT_MOVED: &[(&str, &str)] = &[
+    ("lockgate_limit_used_percent", "it needs a hundredth of a limit; the engine's tests move it"),
     ("lockgate_cache_paced_total", "it needs a slow disk or follower; the engine's tests move it"),
     ("lockgate_disk_stopped_topics", "it needs a filling volume, as in the isolation suite"),
     ("lockgate_disk_growth_stopped", "it needs a nearly full volume"),
