@@ -346,12 +346,17 @@ impl Log {
         self.flush_timer.flushed(now, self.unflushed_bytes > 0);
     }
 
+    /// The memory for its tail decides how long small batches wait for a flush.
+    #[inline]
+    pub fn set_tail_share(&mut self, bytes: u64) {
+        self.flush_timer.set_tail_share(bytes);
+    }
+
     /// Turns the flushed batches beyond `keep_bytes` into recent ones, and returns their amount. The caller has to
     /// [evict](Self::evict) them eventually.
     #[must_use]
     #[inline]
     pub fn trim(&mut self, keep_bytes: u64) -> Amount {
-        self.flush_timer.set_tail_share(keep_bytes);
         let written = self.segments.written_offset();
         // Memory must not serve a value whose tombstone compaction may remove.
         let clean = self.segments.compaction_progress().clean;
@@ -368,6 +373,13 @@ impl Log {
             self.evict(clean.max(self.local_start()), u64::MAX);
         }
         added
+    }
+
+    /// The bytes of the tail's batches, less those at its start that were appended this long before the last one.
+    pub fn tail_bytes_within(&self, age_ms: u64) -> u64 {
+        let since = WallMs(self.last_append_time.0.saturating_sub_unsigned(age_ms));
+        let older = self.tail.range(self.recent.amount.batches..).take_while(|batch| batch.append_time < since);
+        self.tail_bytes - older.map(|batch| batch.batch.len() as u64).sum::<u64>()
     }
 
     /// Copies the newest recent batches out of the buffers in which they arrived. Those also hold other partitions'

@@ -14,6 +14,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, ReplicaId, proto};
 
 use super::files::FileEvent;
 use super::pressure::Pressure;
+use super::schedule::TAIL_KEPT_MS;
 use super::snapshot_transfer::{Fault, Source, Target};
 use super::tails::Tails;
 use super::{Partition, pressure};
@@ -166,9 +167,7 @@ impl Partition {
         tails.trim(env, self);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);
-            if self.schedule.is_quiet() {
-                self.release_memory(env, raft, tails);
-            }
+            self.release_memory(env, raft, tails);
         } else if self.replica.durability.is_choice_urgent() {
             self.replica.durability.choose_journal(raft, self.replica.group);
         }
@@ -190,11 +189,15 @@ impl Partition {
         self.record_footprint(env);
     }
 
-    /// Frees what the last activity has left behind.
+    /// Frees the old part of the log's tail, and what the last activity has left behind.
     #[cold]
     fn release_memory(&mut self, env: &Env, raft: &mut Raft, tails: &mut Tails) {
-        if self.log.start() == self.log.end() || !self.schedule.keeps_tail(env.now.mono) {
-            tails.trim_to(env, self, 0);
+        let is_quiet = self.schedule.is_quiet();
+        let is_unread = self.log.start() == self.log.end() || !self.schedule.keeps_tail(env.now.mono);
+        let keep_bytes = if is_quiet && is_unread { 0 } else { self.log.tail_bytes_within(TAIL_KEPT_MS) };
+        tails.trim_to(env, self, keep_bytes);
+        if !is_quiet {
+            return;
         }
         raft.host.release_buffers(self.replica.group);
         self.log.release_buffers();

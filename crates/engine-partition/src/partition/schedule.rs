@@ -15,8 +15,8 @@ pub(super) const DORMANT_MS: u64 = 600_000;
 /// Its producers expire late by at most 1/N of their expiry.
 const PRODUCER_DELAY_DIVISOR: u64 = 100;
 
-/// After this long without activity, a reader is unlikely to need the log's tail.
-const TAIL_KEPT_MS: u64 = 30_000;
+/// How long a batch stays in the log's tail. It keeps the whole buffer in which it arrived, and few readers are so late.
+pub(super) const TAIL_KEPT_MS: u64 = 30_000;
 
 /// When maintenance is next due.
 #[derive(Clone, Copy, Default)]

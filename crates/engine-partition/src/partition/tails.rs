@@ -94,6 +94,7 @@ impl Tails {
     pub(super) fn trim(&mut self, env: &Env, partition: &mut Partition) {
         // That brings the tails well within the pool's floor.
         let share_bytes = if env.memory().is_exhausted(Pool::Logs) { self.share_bytes / 4 } else { self.share_bytes };
+        partition.log.set_tail_share(share_bytes);
         self.trim_to(env, partition, share_bytes);
     }
 

@@ -68,6 +68,19 @@ fn an_idle_stream_frees_its_tail_and_keeps_its_size_and_retention() {
 }
 
 #[test]
+fn the_tail_of_a_light_load_stops_growing() {
+    let (mut node, client, topic) = with_idle_topic();
+    let [early, late] = [(); 2].map(|()| {
+        for _ in 0..100 {
+            node.publish(client, topic, 0, batch(&["a"])).unwrap();
+            node.advance(1_000);
+        }
+        node.metrics(0).logs.tail_bytes
+    });
+    assert!(early > 0 && late <= early + early / 10, "{early}, {late}");
+}
+
+#[test]
 fn a_sample_has_no_more_dormant_queues_than_can_be_exported() {
     let mut brokers = Brokers::with(Layout::Standalone, |config| (config.shards, config.limits.max_series) = (1, 3));
     for name in ["a", "b", "c", "d", "e"] {
