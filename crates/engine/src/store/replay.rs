@@ -89,10 +89,11 @@ impl Growth {
             return false;
         }
         let journal = raft.journals.get_mut(kind);
-        if is_quiet {
-            journal.roll()
+        // The buffered journal gets no further file once no topic uses it.
+        if is_quiet && (kind == JournalKind::Synced || replicas.sync_interval_ms.is_some()) {
+            journal.roll();
         } else {
-            journal.reclaim_early(share.max(cost))
+            journal.reclaim_early(share.max(cost));
         }
         true
     }
