@@ -132,10 +132,12 @@ impl Group {
 
     /// Wakes a follower that was quiesced for `slept` ticks and last heard its leader `silent` ticks ago.
     pub(crate) fn wake_as_follower(&mut self, now: MonoTime, slept: u64, silent: u64) {
+        // Followers that wake late still campaign in the order of their timeouts.
+        let silent = silent.min(ELECTION_TICKS_MIN as u64);
         self.node.raft.election_elapsed = silent as usize;
         if let Some(peers) = &mut self.peers {
             (peers.ticks, peers.now) = (peers.ticks + slept, now);
-            peers.heard_leader_before(silent.min(ELECTION_TICKS_MIN as u64));
+            peers.heard_leader_before(silent);
         }
     }
 }

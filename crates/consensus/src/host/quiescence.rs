@@ -13,6 +13,9 @@
 //! that it names. The followers' host numbers each agreement: a host that has forgotten one does not know the number,
 //! and does not respond.
 //!
+//! The loss of a host strands the groups that are quiesced with it. Thousands of elections at once would delay those of
+//! the busy groups, so only a few wake at once, and the others gradually after the first elections.
+//!
 //! Followers wake after about a minute regardless of heartbeats. Otherwise a group abandoned by its leader would stay
 //! quiesced forever.
 
@@ -24,14 +27,19 @@ use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{GroupId, MonoTime, NodeId, ReplicaId};
 
 use super::{Host, schedule};
-use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
+use crate::election::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
 use crate::group::CoalescedAck;
 
-/// After this much silence from a remote host, or three missed heartbeats, all groups quiesced with it wake.
+/// After this much silence from a remote host, or three missed heartbeats, the groups quiesced with it are stranded.
 const SILENCE_TICKS: u64 = 3 * HEARTBEAT_TICKS as u64;
 
 /// How long a follower stays quiesced: a minute, plus up to half a minute so that groups do not all wake at once.
 const QUIESCED_TICKS_MAX: u64 = 60_000 / TICK_MS;
+
+/// The stranded groups that wake at once…
+const STRANDED_BURST: usize = 256;
+/// …and with each tick, once an election has had its time.
+const STRANDED_PER_TICK: usize = 32;
 
 const _: () = assert!(SILENCE_TICKS < ELECTION_TICKS_MIN as u64, "a follower woken by silence campaigns in time");
 
@@ -48,6 +56,10 @@ pub(super) struct Quiescence {
     leaders: BTreeMap<RemoteHost, Leaders>,
     /// The groups followed here, by the tick at which they wake regardless.
     expiries: BTreeSet<(u64, GroupId)>,
+    /// The groups that have to wake because a link has broken, each with whether it is led here.
+    disconnected: BTreeSet<(bool, GroupId)>,
+    /// The tick since which stranded groups are waiting to wake.
+    stranded_since: Option<u64>,
     /// The groups that have woken since the engine last asked.
     woken: BTreeSet<GroupId>,
     pub(super) ticks: u64,
@@ -142,7 +154,9 @@ impl Host {
         let state = self.groups.get_mut(&group).expect("it is quiesced");
         state.is_quiesced = false;
         self.quiescence.woken.insert(group);
-        match self.quiescence.groups.remove(&group) {
+        let role = self.quiescence.groups.remove(&group);
+        self.quiescence.disconnected.remove(&(matches!(role, Some(Role::Led(_))), group));
+        match role {
             Some(Role::Led(remotes)) => {
                 for remote in remotes {
                     let Some(followers) = self.quiescence.followers.get_mut(&remote) else { continue };
@@ -172,14 +186,32 @@ impl Host {
         schedule(&mut self.scheduled, state, group);
     }
 
-    /// Wakes all groups that are quiesced with a node.
+    /// Starts to wake the groups that are quiesced with a node.
     pub(super) fn wake_quiesced_with(&mut self, node: NodeId) {
         let is_there = |remote: &RemoteHost| remote.0 == node;
         let groups = self.quiescence.groups.iter().filter(|(_, role)| match role {
             Role::Led(remotes) => remotes.iter().any(is_there),
             Role::Followed(remote, _) => is_there(remote),
         });
-        let groups: Vec<GroupId> = groups.map(|(group, _)| *group).collect();
+        self.quiescence.disconnected.extend(groups.map(|(group, role)| (matches!(role, Role::Led(_)), *group)));
+        self.wake_stranded();
+    }
+
+    /// Wakes the next groups whose remote host is silent or disconnected. Those that need a leader go first.
+    fn wake_stranded(&mut self) {
+        let Quiescence { disconnected, leaders, followers, ticks, stranded_since, .. } = &mut self.quiescence;
+        let count = match *stranded_since {
+            None => STRANDED_BURST,
+            Some(since) if *ticks - since < ELECTION_TICKS_MAX as u64 => 0,
+            Some(_) => STRANDED_PER_TICK,
+        };
+        let is_silent = |since: u64| *ticks - since >= SILENCE_TICKS;
+        let followed = leaders.values().filter(|leaders| is_silent(leaders.heard)).flat_map(|leaders| &leaders.groups);
+        let led = followers.values().filter(|one| is_silent(one.responded_at)).flat_map(|one| one.groups.keys());
+        let stranded = followed.chain(disconnected.iter().map(|(_, group)| group)).chain(led);
+        let mut groups: Vec<GroupId> = stranded.copied().take(count + 1).collect();
+        *stranded_since = (groups.len() > count).then(|| stranded_since.unwrap_or(*ticks));
+        groups.truncate(count);
         groups.into_iter().for_each(|group| self.wake(group));
     }
 
@@ -205,14 +237,7 @@ impl Host {
         let ticks = self.quiescence.ticks;
         self.quiescence.leaders.values_mut().for_each(|leaders| leaders.is_just_heard = false);
         let is_silent = |since: u64| ticks - since >= SILENCE_TICKS;
-        let followers = self.quiescence.followers.values().filter(|followers| is_silent(followers.responded_at));
-        let leaders = self.quiescence.leaders.values().filter(|leaders| is_silent(leaders.heard));
-        let silent: Vec<GroupId> = followers
-            .flat_map(|followers| followers.groups.keys())
-            .chain(leaders.flat_map(|leaders| &leaders.groups))
-            .copied()
-            .collect();
-        silent.into_iter().for_each(|group| self.wake(group));
+        self.wake_stranded();
         self.quiescence.leaders.retain(|_, leaders| !leaders.groups.is_empty() || !is_silent(leaders.heard));
         if ticks.is_multiple_of(HEARTBEAT_TICKS as u64) {
             self.wake_expired();

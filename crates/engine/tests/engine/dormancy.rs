@@ -118,6 +118,20 @@ fn idle_replicated_partitions_are_not_visited_and_still_count() {
 }
 
 #[test]
+fn idle_partitions_elect_their_leaders_after_the_busy_ones() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 1_000);
+    rig.cluster.advance(10_000);
+    let elections = |rig: &mut Rig| total(rig, &[0, 1], |metrics| metrics.replication.elections_won);
+    let before = elections(&mut rig);
+    rig.cluster.kill(2);
+    rig.cluster.advance(630);
+    let early = elections(&mut rig) - before;
+    assert!((200..=300).contains(&early), "{early}");
+    rig.cluster.advance(2_000);
+    assert_eq!(total(&mut rig, &[0, 1], |metrics| metrics.partition.serving), 1_000);
+}
+
+#[test]
 fn dormant_partitions_report_the_loss_of_their_replicas() {
     let mut rig = idle_cluster();
     rig.cluster.kill(2);
