@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_catalog::access::quota::{Quota, Quotas};
 use lockgate_engine_base::api::mesh::Reporter;
 use lockgate_engine_base::api::{Cost, Priority};
+use lockgate_engine_base::runtime::Env;
 use lockgate_wire::proto::{RateDemand, TenantUsage};
 use lockgate_wire::{MonoTime, NodeId};
 
@@ -87,9 +88,15 @@ impl Account {
     }
 
     /// Forgets stale reports, and measures the rates.
-    pub(super) fn measure(&mut self, now: MonoTime, is_reachable: impl Fn(NodeId) -> bool) {
-        self.reports.retain(|by, (_, at)| {
-            now.ms_since(*at) < REPORT_LAPSES_MS && !matches!(by, Reporter::Node(node) if !is_reachable(*node))
+    pub(super) fn measure(&mut self, env: &Env, is_reachable: impl Fn(NodeId) -> bool) {
+        let now = env.now.mono;
+        self.reports.retain(|by, (usage, at)| {
+            let Reporter::Node(node) = *by else { return now.ms_since(*at) < REPORT_LAPSES_MS };
+            // An unreachable node's part of the data counts until the other replicas take it over.
+            let stored_bytes = if counts_storage(env, node) { usage.stored_bytes } else { 0 };
+            *usage = TenantUsage { stored_bytes, ..if is_reachable(node) { *usage } else { TenantUsage::default() } };
+            now.ms_since(*at)
+                < REPORT_LAPSES_MS.max(if is_reachable(node) { 0 } else { 2 * env.node.limits.cluster.node_timeout_ms })
         });
         let measure = |bucket: &mut Bucket| Some(bucket.measure(now)).filter(|one| *one != RateDemand::default());
         (self.own.publish, self.own.read) = (measure(&mut self.publish), measure(&mut self.read));
@@ -121,6 +128,12 @@ impl Account {
         let local = self.reports.range(..Reporter::Node(NodeId(0)));
         self.to_nodes.next(now, local.map(|(_, (usage, _))| *usage).fold(self.own, add))
     }
+}
+
+/// Whether a node's replicas count their parts of the stored bytes. The catalog decides that, because nodes that
+/// disagreed would count some bytes twice.
+pub(super) fn counts_storage(env: &Env, node: NodeId) -> bool {
+    env.node.peers.is_none() || env.view.nodes.get(&node).is_some_and(|known| known.is_running())
 }
 
 fn add(a: TenantUsage, b: TenantUsage) -> TenantUsage {

@@ -19,7 +19,7 @@ use lockgate_engine_partition::partition::replicas::Replicas;
 use lockgate_wire::proto::{QuotaUsage, TenantUsage};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, ReplicaId, TopicId, proto};
 
-use super::account::{Account, Direction};
+use super::account::{Account, Direction, counts_storage};
 
 pub(super) const MEASURE_EVERY_MS: u64 = 250;
 /// The least time between two reports that connections cause.
@@ -36,6 +36,8 @@ pub(crate) struct TenantAccounts {
     pub(super) accounts: BTreeMap<Arc<str>, Account>,
     next_measurement: MonoTime,
     next_sizing: MonoTime,
+    /// As of the last measurement.
+    unreachable: Vec<NodeId>,
     /// The tenants whose reports must not wait for the next measurement.
     pub(super) unreported: BTreeSet<Arc<str>>,
     next_report: MonoTime,
@@ -75,17 +77,18 @@ impl TenantAccounts {
         self.next_measurement = now.plus_ms(MEASURE_EVERY_MS);
         let is_reachable =
             |node: NodeId| node == env.node.node || peers.is_some_and(|all| all.shards_of(node).is_some());
-        self.accounts.values_mut().for_each(|account| account.measure(now, is_reachable));
+        self.accounts.values_mut().for_each(|account| account.measure(env, is_reachable));
+        self.unreachable = env.view.nodes.keys().copied().filter(|node| !is_reachable(*node)).collect();
         if self.next_sizing <= now || self.accounts.values().any(|account| account.limit(Quota::StoredBytes).is_some())
         {
             self.next_sizing = now.plus_ms(UNLIMITED_SIZING_MS);
-            self.measure_sizes(replicas, is_reachable);
+            self.measure_sizes(env, replicas);
         }
         self.unreported.extend(self.accounts.keys().cloned());
         true
     }
 
-    fn measure_sizes(&mut self, replicas: &Replicas, is_reachable: impl Fn(NodeId) -> bool) {
+    fn measure_sizes(&mut self, env: &Env, replicas: &Replicas) {
         self.accounts.values_mut().for_each(|account| account.own.stored_bytes = 0);
         // Each replica counts its part of the partition, so that a change of leaders counts nothing twice.
         let dormant = replicas.partitions.dormant_with_data().filter_map(|(id, _)| replicas.partitions.get(&id));
@@ -100,8 +103,8 @@ impl TenantAccounts {
                 let copies = assignment
                     .replicas
                     .iter()
-                    .filter(|placed| is_reachable(placed.node) && is_complete(placed.replica));
-                if is_complete(partition.replica.id) {
+                    .filter(|placed| counts_storage(env, placed.node) && is_complete(placed.replica));
+                if is_complete(partition.replica.id) && counts_storage(env, env.node.node) {
                     account.own.stored_bytes += partition.retained_bytes() / copies.count().max(1) as u64;
                 }
             }
@@ -162,7 +165,9 @@ impl TenantAccounts {
     pub(crate) fn reported(&mut self, env: &Env, by: Reporter, report: &QuotaUsage) {
         for (tenant, usage) in &report.tenants {
             let Some(account) = self.accounts.get_mut(tenant.as_str()) else { continue };
-            account.reported(env.now.mono, by, *usage);
+            let is_counted = !matches!(by, Reporter::Node(node) if !counts_storage(env, node));
+            let stored_bytes = if is_counted { usage.stored_bytes } else { 0 };
+            account.reported(env.now.mono, by, TenantUsage { stored_bytes, ..*usage });
             if matches!(by, Reporter::Shard(_)) && account.limit(Quota::Connections).is_some() {
                 self.unreported.insert(tenant.as_str().into());
             }
@@ -174,6 +179,16 @@ impl TenantAccounts {
         (!self.accounts.is_empty()).then(|| report.min(self.next_measurement))
     }
 
+    /// Whether every partition of a tenant has replicas that count its bytes, and all of those are reachable.
+    fn knows_size(&self, env: &Env, tenant: &str) -> bool {
+        let prefix = format!("{tenant}/");
+        let topics = env.view.topics_after(&prefix).take_while(|topic| topic.name.starts_with(&prefix));
+        topics.filter(|topic| !topic.is_system()).flat_map(|topic| &topic.partitions).all(|assignment| {
+            let mut counting = assignment.replicas.iter().filter(|placed| counts_storage(env, placed.node)).peekable();
+            counting.peek().is_some() && counting.all(|placed| !self.unreachable.contains(&placed.node))
+        })
+    }
+
     pub(crate) fn describe(&self, env: &Env, tenant: &str) -> proto::DescribeQuotaOk {
         let account = self.accounts.get(tenant);
         let total = account.map(Account::total);
@@ -183,7 +198,7 @@ impl TenantAccounts {
             used: match quota {
                 Quota::PublishRate => total.map(|total| total.publish.unwrap_or_default().rate),
                 Quota::ReadRate => total.map(|total| total.read.unwrap_or_default().rate),
-                Quota::StoredBytes => total.map(|total| total.stored_bytes),
+                Quota::StoredBytes => total.filter(|_| self.knows_size(env, tenant)).map(|total| total.stored_bytes),
                 Quota::Partitions => Some(partitions_of(&env.view, tenant)),
                 Quota::Connections => total.map(|total| total.connections),
             },

@@ -166,6 +166,42 @@ fn a_full_tenant_can_read_and_delete_across_a_failover() {
     }
 }
 
+/// What a node reports as the tenant's stored bytes.
+fn stored_bytes(brokers: &mut Brokers, node: usize) -> Option<u64> {
+    let client = brokers.connect_to(node);
+    let request = proto::DescribeQuota { tenant: "acme".into() };
+    let described: proto::DescribeQuotaOk = brokers.ask(&client, &request).unwrap();
+    described.quotas.into_iter().find(|quota| quota.name == "stored_bytes").unwrap().used
+}
+
+#[test]
+fn a_cut_link_does_not_inflate_the_stored_bytes() {
+    for (one, other, third) in [(0, 1, 2), (0, 2, 1), (1, 2, 0)] {
+        let mut brokers = with_tenant(Layout::Direct);
+        let topic = brokers.create(TOPIC, TopicKind::Stream, 1, &[]);
+        limit(&mut brokers, "stored_bytes", Some(1 << 20));
+        store(&mut brokers, topic, block()).unwrap();
+        brokers.advance(3_000);
+        let before = stored_bytes(&mut brokers, third).unwrap();
+        brokers.cluster.cut(one, other);
+        brokers.advance(15_000);
+        let after = stored_bytes(&mut brokers, third).unwrap();
+        assert!(after.abs_diff(before) < 10, "{before}, {after}");
+    }
+}
+
+#[test]
+fn the_stored_bytes_are_unknown_while_a_sole_replica_is_down() {
+    let mut brokers = with_tenant(Layout::Direct);
+    let create = proto::CreateTopic { name: TOPIC.into(), partitions: 3, replication_factor: 1, ..Default::default() };
+    let _: proto::CreateTopicOk = brokers.manage(&create).unwrap();
+    limit(&mut brokers, "stored_bytes", Some(1 << 20));
+    assert_eq!(stored_bytes(&mut brokers, 0), Some(0));
+    brokers.kill(2);
+    brokers.advance(10_000);
+    assert_eq!(stored_bytes(&mut brokers, 0), None);
+}
+
 #[test]
 fn connections_are_counted_across_nodes_and_after_a_restart() {
     let mut brokers = with_tenant(Layout::Direct);
