@@ -128,10 +128,9 @@ impl GroupStats {
         let age_ms = oldest_age_ms(&self.partitions);
         let oldest =
             at_least(age_ms.unwrap_or(0), age_ms.map_or_else(|| "-".into(), time::duration), &self.unavailable);
-        let mut cells = [relabel(&self.group.name), state(&self.group), self.workers().to_string()]
-            .into_iter()
-            .chain(counts)
-            .chain([oldest]);
+        let workers = at_least(self.workers().into(), self.workers().to_string(), &self.unavailable);
+        let mut cells =
+            [relabel(&self.group.name), state(&self.group), workers].into_iter().chain(counts).chain([oldest]);
         std::array::from_fn(|_| cells.next().unwrap_or_default())
     }
 

@@ -85,6 +85,8 @@ fn messages_and_cursors_of_the_available_partitions_are_listed() {
 
     let left = 3 - lost.len();
     assert_eq!(partial_lines(&members, "queue peek jobs"), left);
+    // With its header.
+    assert_eq!(partial_lines(&members, "cursor get jobs audit"), left + 1);
     let messages = get(&members, &format!("{TOPICS}/jobs/groups/default/messages?partial=true"));
     assert_eq!(messages["items"].as_array().unwrap().len(), left);
     assert_eq!(messages["unavailable_partitions"], json!({ "default/default/jobs": lost }));
