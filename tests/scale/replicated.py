@@ -22,6 +22,8 @@ PARTITIONS_PER_TOPIC = 1000
 PAUSE_SECONDS = 0.02
 # Idle partitions quiesce after a second. A failure should find them in that state.
 QUIET_SECONDS = 3
+# Above this share of a core, a node is still creating directories or catching up.
+QUIET_SHARE_MAX = 0.2
 # The noise allowance of the median failover time is the larger of these.
 NOISE_FRACTION = 0.25
 NOISE_SECONDS = 0.1
@@ -89,11 +91,15 @@ def recover(deployment: Deployment, node: Node) -> float:
     return time.monotonic() - start
 
 
+def is_quiet(deployment: Deployment) -> bool:
+    return max(cpu_shares(deployment.nodes, QUIET_SECONDS)) < QUIET_SHARE_MAX and all(deployment.leaders(BUSY_TOPIC))
+
+
 def median_failover_seconds(deployment: Deployment, load: Load, kills: int) -> float:
     """Each kill hits the node that leads the most partitions, of those that lead a busy one."""
     times = []
     for _ in range(kills):
-        time.sleep(QUIET_SECONDS)
+        wait_until("the idle partitions are idle", lambda: is_quiet(deployment), RECOVERY_TIMEOUT)
         leads = {one["node"]: one["leads"] for one in deployment.query("cluster", "status")["nodes"]}
         node = deployment.nodes[max(deployment.leaders(BUSY_TOPIC), key=leads.__getitem__) - 1]
         killed = time.monotonic()
