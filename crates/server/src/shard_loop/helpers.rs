@@ -76,8 +76,10 @@ impl Helpers {
         self.file_queues.iter().map(|queue| queue.queued().saturating_sub(FILE_QUEUE_CAPACITY) as u64).sum()
     }
 
-    /// Waits for all I/O.
+    /// Waits for the I/O. Background operations that are still queued are the backlog that the engine has abandoned.
     pub(super) fn finish(self) {
+        let [.., background] = &self.file_queues;
+        background.cancel_queued();
         self.synced.finish();
         self.buffered.helper.finish();
         self.secrets.finish();

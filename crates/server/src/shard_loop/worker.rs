@@ -127,6 +127,11 @@ impl<T: Send + 'static> Worker<T> {
         }
     }
 
+    /// Drops the jobs that have not started.
+    pub(super) fn cancel_queued(&self) {
+        self.shared.lock().jobs.clear();
+    }
+
     fn start(&mut self) {
         let spawned = (self.spawn)(Jobs { shared: Some(self.shared.clone()), idle_exit: self.idle_exit });
         self.is_starved = spawned.is_err();
@@ -179,6 +184,25 @@ pub(super) mod tests {
         body: impl FnOnce(Jobs<T>) + Clone + Send + 'static,
     ) -> Worker<T> {
         Worker::new("test".into(), Placement::here(), inbox(EpollDriver::new().unwrap().wake_handle(), 8).0, body)
+    }
+
+    #[test]
+    fn a_cancelled_backlog_does_not_delay_the_end() {
+        let (started, results) = channel();
+        let gate = Arc::new(Mutex::new(()));
+        let (closed, passed) = (gate.lock().unwrap(), gate.clone());
+        let mut worker = worker(move |jobs| {
+            for job in jobs {
+                started.send(job).unwrap();
+                drop(passed.lock());
+            }
+        });
+        (0..3).for_each(|job| worker.push(job));
+        assert_eq!(results.recv(), Ok(0));
+        worker.cancel_queued();
+        drop(closed);
+        worker.finish();
+        assert_eq!(results.try_iter().count(), 0);
     }
 
     #[test]
