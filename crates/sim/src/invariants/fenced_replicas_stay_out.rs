@@ -15,6 +15,7 @@ pub const NAME: &str = "fenced_replicas_stay_out";
 /// The recoveries of each group, and the highest term of each replica.
 #[derive(Default)]
 pub struct Fences {
+    /// The least term of a replica that has continued after the group's last recovery.
     recoveries: BTreeMap<GroupId, u64>,
     terms: BTreeMap<(GroupId, ReplicaId), Term>,
 }
@@ -22,7 +23,11 @@ pub struct Fences {
 impl Fences {
     /// The catalog has recorded a recovery of this group.
     pub fn recovered(&mut self, group: GroupId) {
-        *self.recoveries.entry(group).or_default() += 1;
+        // An earlier recovery may have skipped terms in several steps.
+        let terms = self.terms.range((group, ReplicaId(0))..=(group, ReplicaId(u64::MAX))).map(|(_, term)| term.0);
+        let skipped = terms.max().unwrap_or(0) / RECOVERY_TERMS * RECOVERY_TERMS;
+        let least = self.recoveries.entry(group).or_default();
+        *least = skipped.max(*least) + RECOVERY_TERMS;
     }
 
     /// A replica is in this term.
@@ -36,9 +41,9 @@ impl Fences {
     /// Checks a message that a replica sends. `is_fenced` uses the newest catalog.
     pub fn check(&mut self, envelope: &Envelope, is_fenced: impl Fn(ReplicaId) -> bool) -> Verdict {
         let Envelope { group, from, to, term, ref message } = *envelope;
-        let Some(&recoveries) = self.recoveries.get(&group) else { return Ok(()) };
+        let Some(&least) = self.recoveries.get(&group) else { return Ok(()) };
         self.reached(group, from, term);
-        let has_continued = self.terms[&(group, from)].0 >= recoveries * RECOVERY_TERMS;
+        let has_continued = self.terms[&(group, from)].0 >= least;
         let cooperates = matches!(
             message,
             Message::Append { .. } | Message::Appended { .. } | Message::Vote { is_granted: true, .. }
@@ -72,5 +77,10 @@ mod tests {
         assert!(acknowledges(&mut fences, 3, 1).is_err());
         assert_eq!(acknowledges(&mut fences, 2, 1), Ok(()));
         assert_eq!(acknowledges(&mut fences, 3, 4), Ok(()));
+        fences.reached(group, ReplicaId(3), Term(3 * RECOVERY_TERMS));
+        fences.recovered(group);
+        assert_eq!(acknowledges(&mut fences, 3, 1), Ok(()));
+        fences.reached(group, ReplicaId(3), Term(4 * RECOVERY_TERMS));
+        assert!(acknowledges(&mut fences, 3, 1).is_err());
     }
 }
