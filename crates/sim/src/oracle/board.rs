@@ -120,7 +120,7 @@ pub struct Board {
     pub(super) groups: Shared,
     batches: Vec<BatchInfo>,
     places: BTreeMap<PartitionId, BTreeMap<u64, PlacedBatch>>,
-    producers: BTreeSet<i64>,
+    producers: BTreeMap<i64, i16>,
     power_losses: u32,
     readers: ReaderNo,
     operation_numbers: OperationNo,
@@ -244,8 +244,8 @@ impl Board {
         self.groups.abandon();
     }
 
-    /// Registers a producer id. Returns false if it was issued before.
-    pub fn is_new_producer(&mut self, id: i64) -> bool {
-        self.producers.insert(id)
+    /// Registers a producer id. Returns its previous epoch if it was issued before.
+    pub fn register_producer(&mut self, id: i64, epoch: i16) -> Option<i16> {
+        self.producers.insert(id, epoch)
     }
 }

@@ -211,10 +211,15 @@ impl Idempotent {
     }
 
     fn given_id(&mut self, io: &mut Io<'_>, response: &proto::InitProducerOk) {
-        if !io.board.is_new_producer(response.producer_id) {
-            io.unexpected(format!("producer id {} was issued before", response.producer_id));
+        let epoch = response.producer_epoch as i16;
+        match io.board.register_producer(response.producer_id, epoch) {
+            // A broker whose clock went back across a restart repeats its own ids, with a higher epoch. Using one would
+            // fence its earlier holder.
+            Some(earlier) if (1..epoch).contains(&earlier) => return self.act(io),
+            Some(_) => io.unexpected(format!("producer id {} was issued before", response.producer_id)),
+            None => {}
         }
-        self.id = Some((response.producer_id, response.producer_epoch as i16));
+        self.id = Some((response.producer_id, epoch));
         self.id_power_losses = io.incarnation().power_losses;
         self.chain = response.producer_id as u64;
         self.act(io);
