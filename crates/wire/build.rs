@@ -58,6 +58,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.message_attribute(".lockgate.AwaitKeys", "#[derive(Eq, Hash)]");
     config.message_attribute(".lockgate.ClientDetails", "#[derive(Eq, Hash)]");
     config.message_attribute(".lockgate.ConnectionSummary", "#[derive(Eq, Hash)]");
+    config.message_attribute(".lockgate.Principal", "#[derive(Eq, Hash)]");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

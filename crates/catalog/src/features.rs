@@ -126,7 +126,8 @@ pub const FOLLOWER_READS: u64 = 1 << 55;
 const LEVEL_SHIFT: u32 = 56;
 const LEVEL_MASK: u64 = u64::MAX << LEVEL_SHIFT;
 
-/// Release 0.7.0: rewinding the offsets of groups and the fences of a partition that has lost records.
+/// Release 0.7.0: rewinding the offsets of groups and the fences of a partition that has lost records, the quotas of users
+/// and API keys, and replica assignments.
 pub const LEVEL_1: u64 = 1 << LEVEL_SHIFT;
 
 /// Every feature that this build supports.

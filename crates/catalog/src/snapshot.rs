@@ -13,6 +13,7 @@ use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, 
 use prost::Message;
 
 use crate::access::check_user_name;
+use crate::access::principal_quotas::PrincipalQuotas;
 use crate::access::stored::{StoredPrincipal, StoredRole};
 use crate::access::tenant::Tenant;
 use crate::amqp::{QueueDeclaration, StoredDefinitions};
@@ -72,6 +73,7 @@ impl Catalog {
             certificate_rules: view.access.certificate_rules.clone(),
             backups: Some(Backups::clone(&view.backups)).filter(|backups| *backups != Backups::default()),
             amqp: StoredDefinitions::of(view),
+            principal_quotas: Some(view.access.quotas.clone()).filter(|quotas| !quotas.is_empty()),
         };
         stored.encode_to_vec().into()
     }
@@ -124,6 +126,7 @@ impl Catalog {
             access.roles.insert(name, Arc::new(role.restore()?));
         }
         access.certificate_rules = stored.certificate_rules;
+        access.quotas = stored.principal_quotas.unwrap_or_default();
         view.access = Arc::new(restore_principals(access, stored.principals, view.version)?);
         Ok(Self { view, applied: LogIndex(stored.applied), ids })
     }
@@ -247,6 +250,8 @@ struct StoredCatalog {
     backups: Option<Backups>,
     #[prost(message, optional, tag = "52")]
     amqp: Option<StoredDefinitions>,
+    #[prost(message, optional, tag = "53")]
+    principal_quotas: Option<PrincipalQuotas>,
 }
 
 impl StoredCatalog {

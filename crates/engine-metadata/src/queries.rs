@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
@@ -91,6 +92,11 @@ impl Queries<'_> {
                 .check_manager_of(tenant_of(&principal.name))
                 .ok()
                 .map(|()| principal.credential.fingerprint()),
+            quotas: Quota::OF_PRINCIPALS
+                .into_iter()
+                .map(|quota| self.view.access.quotas.describe(kind, &principal.name, quota))
+                .filter(|status| status.limit.is_some())
+                .collect(),
         });
         let (principals, more) = self.page(described, limit);
         proto::ListPrincipalsOk { principals, more, may_be_stale: false }

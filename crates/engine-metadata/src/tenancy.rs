@@ -60,7 +60,7 @@ impl Queries<'_> {
             name: name.clone(),
             created_ms: role.created.0,
             grants: role.grants.iter().map(Grant::to_string).collect(),
-            password_fingerprint: None,
+            ..Default::default()
         });
         let (roles, more) = self.page(described, limit);
         proto::ListRolesOk { roles, more, may_be_stale: false }
@@ -84,6 +84,10 @@ impl Queries<'_> {
             tenant: tenant_of(&principal.name).unwrap_or_default().to_owned(),
             grants: principal.effective_grants().map(Grant::to_string).collect(),
             expires_ms: principal.token().map(|claims| claims.expires_ms),
+            principal: Some(proto::PrincipalName {
+                kind: principal.kind.into(),
+                name: if principal.token().is_some() { String::new() } else { principal.name.clone() },
+            }),
             may_be_stale: false,
         }
     }

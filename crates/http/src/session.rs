@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::extract::{ConnectInfo, FromRequestParts};
@@ -20,6 +20,7 @@ use lockgate_client::core::Resend;
 use lockgate_client::{Client, ClientConfig, Credentials, LocalConnection, Topic};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::op::{Body, ROUTES_PUBLISHES};
+use lockgate_wire::proto::{PrincipalName, WhoAmI, WhoAmIOk};
 use lockgate_wire::queue::is_overflow;
 use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, HostPort};
@@ -56,6 +57,7 @@ struct Idle {
     key: Key,
     client: Client,
     topic: Option<Arc<Topic>>,
+    principal: OnceLock<Option<PrincipalName>>,
     since: Instant,
 }
 
@@ -98,6 +100,8 @@ pub(crate) struct Session {
     credentials: Option<Credentials>,
     /// The topic of its last publish.
     topic: Option<Arc<Topic>>,
+    /// Requested only once some principal has a quota.
+    principal: OnceLock<Option<PrincipalName>>,
     /// The client's count before this request.
     stale_reads: u64,
     /// Cleared while a long poll may still occupy it.
@@ -141,12 +145,22 @@ impl Session {
     }
 
     async fn acquire(api: &Api, key: Key, address: SocketAddr, credentials: Option<Credentials>) -> Result<Self> {
-        let (client, topic) = match api.0.sessions.take(&key) {
-            Some(idle) => (idle.client, idle.topic),
-            None => (Box::pin(connect(api, &key, address, credentials.clone())).await?, None),
+        let (client, topic, principal) = match api.0.sessions.take(&key) {
+            Some(idle) => (idle.client, idle.topic, idle.principal),
+            None => (Box::pin(connect(api, &key, address, credentials.clone())).await?, None, OnceLock::new()),
         };
         let stale_reads = client.admin().stale_reads();
-        Ok(Self { client, key, address, credentials, topic, stale_reads, is_reusable: true, api: api.clone() })
+        Ok(Self {
+            client,
+            key,
+            address,
+            credentials,
+            topic,
+            principal,
+            stale_reads,
+            is_reusable: true,
+            api: api.clone(),
+        })
     }
 
     /// Another session of the same caller, whose publishes the engine admits on a grant for any exchange of their
@@ -171,6 +185,15 @@ impl Session {
             None => Arc::new(self.client.topology(name).await?),
         };
         Ok(self.topic.insert(topic).clone())
+    }
+
+    /// The caller's user or API key. `None`: the caller is anonymous.
+    pub(crate) async fn principal(&self) -> Result<Option<&PrincipalName>> {
+        if let Some(known) = self.principal.get() {
+            return Ok(known.as_ref());
+        }
+        let own: WhoAmIOk = Box::pin(self.read(WhoAmI {})).await?;
+        Ok(self.principal.get_or_init(|| own.principal).as_ref())
     }
 
     /// Sends a request that is safe to repeat.
@@ -199,7 +222,8 @@ impl Drop for Session {
         }
         if self.is_reusable {
             let (key, client, topic) = (self.key.clone(), self.client.clone(), self.topic.take());
-            self.api.0.sessions.put(Idle { key, client, topic, since: Instant::now() });
+            let principal = std::mem::take(&mut self.principal);
+            self.api.0.sessions.put(Idle { key, client, topic, principal, since: Instant::now() });
         }
     }
 }

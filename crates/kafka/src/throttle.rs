@@ -1,8 +1,8 @@
-//! Slows a producer to its tenant's publish rate, without letting its requests time out.
+//! Slows a producer to its own and its tenant's publish rates, without letting its requests time out.
 //!
 //! A Produce request passes the rate as a whole, and its response says how long to pause. The next one waits unapplied
 //! if it comes sooner. Clients resend a late request and so duplicate its records, which is why one that is about to
-//! time out passes on credit. If the tenant has no credit left, the connection closes with the request unapplied.
+//! time out passes on credit. If no credit is left, the connection closes with the request unapplied.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -115,7 +115,17 @@ impl Backlog {
     }
 }
 
-/// One Produce request's passage through the rates of its topics' tenants.
+/// The lower of the login's rate and this tenant's.
+fn publish_rate(cx: &Cx, view: &ClusterView, tenant: &str) -> Option<u64> {
+    let of_login = cx.with(|state| {
+        let own = state.login.principal.as_ref()?;
+        view.access.quotas.limit(own.kind(), &own.name, Quota::PublishRate)
+    });
+    let of_tenant = view.access.tenants.get(tenant).and_then(|one| one.quotas.get(Quota::PublishRate.name()));
+    of_login.into_iter().chain(of_tenant.copied()).min()
+}
+
+/// One Produce request's passage through the rates of its login and of its topics' tenants.
 pub(crate) struct Clearance {
     /// `None`: the client expects no response.
     timeout_ms: Option<u64>,
@@ -150,7 +160,7 @@ impl Clearance {
         let unpaid = self.unpaid_bytes.entry(named_tenant).or_default();
         let bytes = std::mem::replace(unpaid, unpaid.saturating_sub(own_bytes)).max(own_bytes);
         if let Some(name) = view.topic(TopicId(id)).and_then(|topic| tenant_of(&topic.name))
-            && let Some(&rate) = view.access.tenants.get(name).and_then(|one| one.quotas.get(Quota::PublishRate.name()))
+            && let Some(rate) = publish_rate(cx, view, name)
             && name != self.tenant
         {
             self.wait(cx, name, id, bytes, batches).await?;
@@ -179,8 +189,8 @@ impl Clearance {
             cx.clock.until(start.plus_ms((ms - ms / 15).saturating_sub(age_ms).max(STEP_MS)), || call.is_done()).await;
             if !call.is_done() {
                 return Err(Fatal(format!(
-                    "tenant {tenant} is too far above its publish_rate quota to serve it within {ms} ms; slow its \
-                     producers down, or raise the quota"
+                    "the login or tenant {tenant} is too far above its publish_rate quota to serve it within {ms} ms; \
+                     slow its producers down, or raise the quota"
                 )));
             }
         }

@@ -55,7 +55,7 @@ pub(crate) async fn namespace(cx: &Cx) -> NativeResult<Namespace> {
         return Ok(namespace);
     }
     let own: proto::WhoAmIOk = cx.call(proto::WhoAmI {}).await?;
-    Ok(cx.with(|state| state.login.establish(&own.tenant)))
+    Ok(cx.with(|state| state.login.establish(&own)))
 }
 
 pub(crate) async fn full_name(cx: &Cx, name: &str) -> NativeResult<String> {

@@ -6,6 +6,8 @@
 mod action;
 mod credential;
 mod grant;
+mod holder;
+pub mod principal_quotas;
 pub mod quota;
 pub(crate) mod stored;
 mod subject;
@@ -21,6 +23,7 @@ use lockgate_wire::name::{DEFAULT_PART, shown};
 use lockgate_wire::proto::{CertificateRule, WhoAmIOk};
 use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 
+use self::principal_quotas::PrincipalQuotas;
 use self::tenant::{Role, Tenant, tenant_of};
 use crate::amqp::{Listed, Permissions, topic_name};
 use crate::features::{AMQP_POLICIES, SHARE_GROUPS};
@@ -29,6 +32,7 @@ use crate::{TopicKind, TopicView};
 pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
 pub use grant::{DENY_PREFIX, Grant, IMPERSONATE};
+pub use holder::Holder;
 /// Whether a principal is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;
 pub use subject::{check_user_name, is_subject};
@@ -294,6 +298,8 @@ pub struct Access {
     pub roles: BTreeMap<String, Arc<Role>>,
     /// By the name in the certificate.
     pub certificate_rules: BTreeMap<String, CertificateRule>,
+    /// The limits of users and API keys.
+    pub quotas: PrincipalQuotas,
 }
 
 impl Access {
@@ -304,6 +310,15 @@ impl Access {
     /// The user or key of this name.
     pub fn principal(&self, kind: PrincipalKind, name: &str) -> Option<&Arc<Principal>> {
         self.principals.get(&(kind, Arc::from(name)))
+    }
+
+    /// Checks that a request about quotas names a default, a principal, or a name that has quotas.
+    pub fn check_quota_holder(&self, kind: PrincipalKind, name: &str) -> Result<(), Error> {
+        if name.is_empty() || self.principal(kind, name).is_some() || self.quotas.own(kind, name).is_some() {
+            return Ok(());
+        }
+        check_user_name(name)?;
+        Err(Error::new(ErrorKind::PrincipalNotFound, format!("{} does not exist", in_words(kind, name))))
     }
 
     /// Users or keys whose names come after `name`, in the order of their names.
@@ -359,6 +374,7 @@ impl Access {
 
     pub(crate) fn remove(&mut self, kind: PrincipalKind, name: &str) {
         self.principals.remove(&(kind, Arc::from(name)));
+        self.quotas.remove(kind, name);
         self.certificate_rules.retain(|_, rule| (rule.kind(), &*rule.principal) != (kind, name));
     }
 }

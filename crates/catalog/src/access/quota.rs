@@ -1,4 +1,4 @@
-//! A tenant's quotas.
+//! The quotas of tenants and principals.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::shown;
 use lockgate_wire::{Error, ErrorKind, Reason, proto, value};
 
+use super::holder::Holder;
 use super::tenant::tenant_of;
 use crate::ClusterView;
 
@@ -15,7 +16,7 @@ pub type Quotas = BTreeMap<String, u64>;
 /// Below this rate, a single batch would stall a tenant for hours.
 const MIN_RATE: u64 = 1_000;
 
-/// Something of which a tenant's use can be limited.
+/// Something whose use can be limited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Quota {
     /// Bytes per second into its topics.
@@ -34,6 +35,9 @@ impl Quota {
     /// Every quota.
     pub const ALL: [Self; 5] =
         [Self::PublishRate, Self::ReadRate, Self::StoredBytes, Self::Partitions, Self::Connections];
+
+    /// Those that a user or an API key can have.
+    pub const OF_PRINCIPALS: [Self; 3] = [Self::PublishRate, Self::ReadRate, Self::Connections];
 
     /// Its stable name.
     pub fn name(self) -> &'static str {
@@ -65,7 +69,7 @@ impl Quota {
     }
 
     /// The error for a request that a hard limit rejects.
-    pub fn exceeded(self, tenant: &str, used: u64, limit: u64) -> Error {
+    pub fn exceeded(self, holder: Holder<'_>, used: u64, limit: u64) -> Error {
         let (kind, remedy) = match self {
             Self::StoredBytes => (
                 ErrorKind::QuotaExceeded,
@@ -75,10 +79,10 @@ impl Quota {
             Self::Connections => (ErrorKind::LimitReached, "close connections"),
             Self::PublishRate | Self::ReadRate => (ErrorKind::LimitReached, "slow down"),
         };
-        let name = self.name();
         let message = format!(
-            "tenant {tenant} uses {used} of its {name} quota of {limit}; {remedy}, or have an operator run \
-             `lockgate tenant quota {tenant} {name}=…`"
+            "{holder} uses {used} of its {} quota of {limit}; {remedy}, or have an operator run {}",
+            self.name(),
+            holder.command(self)
         );
         let error = Error::new(kind, message).with_limit(limit);
         if self == Self::Connections { error.with_reason(Reason::ConnectionQuota) } else { error }
@@ -103,18 +107,28 @@ impl From<proto::ChangeQuota> for QuotaChange {
 }
 
 impl QuotaChange {
-    pub(crate) fn apply(&self, quotas: &mut Quotas) -> Result<(), Error> {
+    /// Changes the limits of the tenant or the principal.
+    pub fn apply(&self, quotas: &mut Quotas) -> Result<(), Error> {
         for name in &self.request.remove {
-            quotas.remove(Quota::parse(name)?.name());
+            quotas.remove(self.parse(name)?.name());
         }
         for (name, &limit) in &self.request.set {
-            if matches!(Quota::parse(name)?, Quota::PublishRate | Quota::ReadRate) && limit < MIN_RATE {
+            if matches!(self.parse(name)?, Quota::PublishRate | Quota::ReadRate) && limit < MIN_RATE {
                 let message = format!("{name} = {limit}: a rate must be at least {MIN_RATE} bytes per second, or none");
                 return Err(invalid(message).with_limit(MIN_RATE));
             }
             quotas.insert(name.clone(), limit);
         }
         Ok(())
+    }
+
+    fn parse(&self, name: &str) -> Result<Quota, Error> {
+        let quota = Quota::parse(name)?;
+        if self.request.principal.is_none() || Quota::OF_PRINCIPALS.contains(&quota) {
+            return Ok(quota);
+        }
+        let allowed = Quota::OF_PRINCIPALS.map(Quota::name).join(", ");
+        Err(invalid(format!("only a tenant has the quota {name}; allowed for users and API keys: {allowed}")))
     }
 }
 
@@ -131,7 +145,7 @@ pub(crate) fn check_partitions(view: &ClusterView, topic: &str, added: usize) ->
     let limit = view.access.tenants.get(name).and_then(|tenant| tenant.quotas.get(Quota::Partitions.name()));
     match limit.map(|limit| (partitions_of(view, name), *limit)) {
         Some((used, limit)) if used + added as u64 > limit => {
-            let mut error = Quota::Partitions.exceeded(name, used, limit);
+            let mut error = Quota::Partitions.exceeded(Holder::Tenant(name), used, limit);
             error.message.insert_str(0, &format!("cannot add {added} partitions: "));
             Err(error)
         }

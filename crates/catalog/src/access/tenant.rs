@@ -8,7 +8,7 @@ use prost::Message;
 use super::Grant;
 use super::quota::QuotaChange;
 use super::token::{KeyRotation, ProviderChange, Seed, SigningKey, needs_sign_in_feature};
-use crate::features::{PROVISIONING, QUOTAS, SIGN_IN, TENANTS, TOKENS};
+use crate::features::{LEVEL_1, PROVISIONING, QUOTAS, SIGN_IN, TENANTS, TOKENS};
 
 /// The tenant of a principal or a role, whose name is then `TENANT/NAME`. `None`: it belongs to the cluster.
 pub fn tenant_of(name: &str) -> Option<&str> {
@@ -82,7 +82,7 @@ pub enum TenancyChange {
     /// A signing key.
     #[prost(message, tag = "6")]
     Key(KeyRotation),
-    /// A tenant's quotas.
+    /// The quotas of a tenant or a principal.
     #[prost(message, tag = "7")]
     Quota(QuotaChange),
     /// A principal's grants or SCRAM verifiers.
@@ -101,8 +101,8 @@ impl TenancyChange {
             SIGN_IN
         } else if matches!(self, Self::Provider(_) | Self::Key(_)) {
             TOKENS
-        } else if matches!(self, Self::Quota(_)) {
-            QUOTAS
+        } else if let Self::Quota(change) = self {
+            if change.request.principal.is_some() { LEVEL_1 } else { QUOTAS }
         } else if matches!(self, Self::Principal(_)) {
             PROVISIONING
         } else if let Self::Role(change) = self {

@@ -40,6 +40,7 @@ impl Catalog {
         (access.version, access.is_required) = (self.applied.0, access.is_required || own.is_required);
         access.tenants.extend(own.tenants.clone());
         access.roles.extend(own.roles.clone());
+        access.quotas.extend(own.quotas.clone());
         access.certificate_rules.extend(own.certificate_rules.clone());
         for principal in backup.access().principals().chain(own.principals()) {
             let mut principal = (**principal).clone();

@@ -10,6 +10,7 @@ use super::access::check_scope;
 use super::membership::invalid;
 use super::provisioning::provision;
 use super::tokens::{change_provider, rotate_key};
+use crate::access::quota::QuotaChange;
 use crate::access::tenant::{Role, TenancyChange, Tenant, tenant_of};
 use crate::access::{Access, Grant, PrincipalKind, check_grants, check_user_name, in_words};
 use crate::limits::{MAX_CERTIFICATE_RULES, MAX_NAMESPACES, MAX_ROLES, MAX_SETTING_VALUE_BYTES, MAX_TENANTS};
@@ -26,9 +27,7 @@ impl Catalog {
             TenancyChange::Role(change) => change_role(&mut access, change, time)?,
             TenancyChange::Certificate(change) => change_rule(&mut access, change)?,
             TenancyChange::Provider(change) => change_provider(&mut access, change, time)?,
-            TenancyChange::Quota(change) => {
-                change.apply(&mut tenant_mut(&mut access, &change.request.tenant)?.quotas)?
-            }
+            TenancyChange::Quota(change) => change_quotas(&mut access, change)?,
             TenancyChange::Principal(change) => {
                 provision(&mut access, change, time)?;
                 self.keep_unchanged_credential(&mut access, &change.name);
@@ -45,6 +44,17 @@ impl Catalog {
         }
         Ok(outcome)
     }
+}
+
+fn change_quotas(access: &mut Access, change: &QuotaChange) -> Result<(), Error> {
+    let proto::ChangeQuota { tenant, principal, may_be_absent, .. } = &change.request;
+    let Some(principal) = principal else { return change.apply(&mut tenant_mut(access, tenant)?.quotas) };
+    let kind = PrincipalKind::try_from(principal.kind)
+        .map_err(|_| invalid(format!("unknown principal kind {}", principal.kind)))?;
+    if !may_be_absent {
+        access.check_quota_holder(kind, &principal.name)?;
+    }
+    access.quotas.change(kind, &principal.name, change)
 }
 
 fn put_tenant(access: &mut Access, change: &proto::ChangeTenant, time: WallMs) -> Result<(), Error> {
@@ -70,6 +80,7 @@ fn delete_tenant(access: &mut Access, view: &ClusterView, name: &str) -> Result<
     access.roles.retain(|role, _| is_foreign(role));
     access.certificate_rules.retain(|_, rule| is_foreign(&rule.principal));
     access.retain_principals(|principal| is_foreign(&principal.name));
+    access.quotas.retain(is_foreign);
     access.withdraw(|grant| grant.is_within(name) && !grant.is_denial());
     Ok(())
 }

@@ -44,13 +44,13 @@ impl Tenants {
     pub async fn set_quotas(&self, tenant: &str, limits: &[(&str, Option<u64>)]) -> Result<(), ClientError> {
         let set = limits.iter().filter_map(|&(name, limit)| Some((name.into(), limit?))).collect();
         let remove = limits.iter().filter(|(_, limit)| limit.is_none()).map(|&(name, _)| name.into()).collect();
-        let change = proto::ChangeQuota { tenant: tenant.into(), set, remove };
+        let change = proto::ChangeQuota { tenant: tenant.into(), set, remove, ..Default::default() };
         self.client.call(&change, Resend::Never).await.map(|proto::ChangeQuotaOk {}| ())
     }
 
     /// Returns every quota of a tenant, with its limit and usage.
     pub async fn quotas(&self, tenant: &str) -> Result<Vec<proto::QuotaStatus>, ClientError> {
-        let describe = proto::DescribeQuota { tenant: tenant.into() };
+        let describe = proto::DescribeQuota { tenant: tenant.into(), ..Default::default() };
         self.client.call(&describe, Resend::Safe).await.map(|proto::DescribeQuotaOk { quotas, .. }| quotas)
     }
 

@@ -52,9 +52,7 @@ pub enum Admitted<'a> {
         name: String,
     },
     Query(Query<'a>),
-    Quotas {
-        tenant: &'a str,
-    },
+    Quotas(&'a proto::DescribeQuota),
     CheckQuota(proto::CheckQuota),
     /// Admission was the whole check.
     CheckTopic,
@@ -102,7 +100,7 @@ impl Admitted<'_> {
             | Self::Topology(_)
             | Self::Describe { .. }
             | Self::Query(_)
-            | Self::Quotas { .. }
+            | Self::Quotas(_)
             | Self::CheckQuota(_)
             | Self::CheckTopic
             | Self::AmqpReply

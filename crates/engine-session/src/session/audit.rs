@@ -112,6 +112,11 @@ impl Audit {
     }
 }
 
+fn quota_holder(principal: &proto::PrincipalName) -> String {
+    let kind = if principal.kind() == proto::PrincipalKind::User { "user" } else { "API key" };
+    if principal.name.is_empty() { format!("every {kind}") } else { format!("{kind} {}", shown(&principal.name)) }
+}
+
 /// `None`: the operation's name has to do. Never includes a secret.
 fn describe(view: &ClusterView, request: &Request) -> Option<String> {
     let list = |items: &[String]| format!("[{}]", items.iter().map(|item| shown(item)).collect::<Vec<_>>().join(", "));
@@ -251,10 +256,12 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 None => format!("delete {name}"),
             }
         }
-        Request::ChangeQuota(proto::ChangeQuota { tenant, set, remove }) => {
+        Request::ChangeQuota(body) => {
+            let proto::ChangeQuota { tenant, set, remove, principal, .. } = &**body;
             let set = set.iter().map(|(name, limit)| format!("{}={limit}", shown(name)));
             let all: Vec<_> = set.chain(remove.iter().map(|name| format!("{}=none", shown(name)))).take(10).collect();
-            format!("set the quotas of tenant {} to [{}]", shown(tenant), all.join(", "))
+            let holder = principal.as_ref().map_or_else(|| format!("tenant {}", shown(tenant)), quota_holder);
+            format!("set the quotas of {holder} to [{}]", all.join(", "))
         }
         Request::RotateSigningKey(body) => {
             let previous = if body.revoke_previous { " and revoke the previous ones" } else { "" };

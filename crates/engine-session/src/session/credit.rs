@@ -26,7 +26,7 @@ pub struct Credit {
     pub(crate) charged_bytes: u64,
     /// Those that wait at their partitions. They are counted here instead of by the shard, which the session may leave.
     pub(super) waiting: Totals,
-    /// The size of the requests that wait for a tenant's quota.
+    /// The size of the requests that wait for a quota.
     pub throttled_bytes: u64,
     /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
     pub unsent_bytes: usize,

@@ -130,8 +130,10 @@ fn a_full_tenant_neither_extends_nor_trims_a_mirror() {
     let tenant = proto::ChangeTenant { name: "default".into(), create: true, ..Default::default() };
     let _: proto::ChangeTenantOk = rig.brokers.manage(&tenant).unwrap();
     let set = [("stored_bytes".into(), 2 << 20)].into();
-    let _: proto::ChangeQuotaOk =
-        rig.brokers.manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![] }).unwrap();
+    let _: proto::ChangeQuotaOk = rig
+        .brokers
+        .manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![], ..Default::default() })
+        .unwrap();
     rig.brokers.advance(60_000);
     assert_eq!(
         (rig.append(30..31, &[at(30, &large)]), rig.offsets().earliest_offset),

@@ -212,9 +212,9 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.view_cluster(Query::CertificateRules { after: &body.after, limit: page(body.limit) })?
         }
         Request::ChangeTenant(body) => tenancy::change(admission, TenancyChange::Tenant(body.clone()))?,
-        Request::ChangeQuota(body) => tenancy::change(admission, TenancyChange::Quota(body.clone().into()))?,
-        Request::DescribeQuota(proto::DescribeQuota { tenant }) => {
-            tenancy::overseen(admission, tenant).map(|_| Admitted::Quotas { tenant })?
+        Request::ChangeQuota(body) => tenancy::change(admission, TenancyChange::Quota((**body).clone().into()))?,
+        Request::DescribeQuota(body) => {
+            tenancy::check_quota_reader(admission, body).map(|()| Admitted::Quotas(body))?
         }
         Request::CheckQuota(body) => {
             let action = if body.is_read { Action::Consume } else { Action::Publish };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::access::tenant::{TenancyChange, Tenant};
+use lockgate_catalog::access::tenant::{TenancyChange, Tenant, tenant_of};
 use lockgate_catalog::access::token::{KeyRotation, ProviderChange, Seed};
 use lockgate_catalog::limits::MAX_GRANTS;
 use lockgate_engine_base::admission::{Admission, Admitted, Query, at_most, check_feature};
@@ -49,8 +49,18 @@ pub(super) fn list_providers(admission: &Admission<'_>, body: &proto::ListIdenti
     overseen(admission, &body.tenant).map(|tenant| Admitted::Query(Query::Providers(tenant)))
 }
 
+/// A principal may see its own quotas.
+pub(super) fn check_quota_reader(admission: &Admission<'_>, body: &proto::DescribeQuota) -> Result<()> {
+    let Some(holder) = &body.principal else { return overseen(admission, &body.tenant).map(drop) };
+    let is_own = admission.identity.principal().is_some_and(|own| own.kind == holder.kind() && own.name == holder.name);
+    if !is_own && !admission.identity.oversees(tenant_of(&holder.name)) {
+        admission.identity.check_manager_of(tenant_of(&holder.name))?;
+    }
+    admission.view.access.check_quota_holder(holder.kind(), &holder.name)
+}
+
 /// A registered tenant whose configuration the principal may see.
-pub(super) fn overseen(admission: &Admission<'_>, name: &str) -> Result<Arc<Tenant>> {
+fn overseen(admission: &Admission<'_>, name: &str) -> Result<Arc<Tenant>> {
     if !admission.identity.oversees(Some(name)) {
         admission.identity.check_manager_of(Some(name))?;
     }

@@ -1,4 +1,4 @@
-//! One tenant's limits on one shard, with its usage here and elsewhere.
+//! One holder's limits on one shard, with its usage here and elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(super) enum Direction {
     Read,
 }
 
-/// A tenant's token buckets on this shard, and the usage reports from which their shares are computed.
+/// A holder's token buckets on this shard, and the usage reports from which their shares are computed.
 #[derive(Default)]
 pub(super) struct Account {
     pub(super) limits: Quotas,
@@ -116,6 +116,23 @@ impl Account {
     /// The usage in the whole cluster.
     pub(super) fn total(&self) -> TenantUsage {
         add(self.own, self.others())
+    }
+
+    /// The usage of one quota in the whole cluster. `None`: the catalog counts it.
+    pub(super) fn used(&self, quota: Quota) -> Option<u64> {
+        let total = self.total();
+        match quota {
+            Quota::PublishRate => Some(total.publish.unwrap_or_default().rate),
+            Quota::ReadRate => Some(total.read.unwrap_or_default().rate),
+            Quota::StoredBytes => Some(total.stored_bytes),
+            Quota::Partitions => None,
+            Quota::Connections => Some(total.connections),
+        }
+    }
+
+    /// Whether it has no usage anywhere, and has reported that. A debt counts as usage.
+    pub(super) fn is_idle(&self) -> bool {
+        self.reports.is_empty() && [self.own, self.to_shards.0, self.to_nodes.0] == [TenantUsage::default(); 3]
     }
 
     /// This shard's usage, if the node's other shards need it now.

@@ -1,80 +1,85 @@
-//! The connections that count against their principal's tenant.
+//! The connections that count against their principal and its tenant.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use lockgate_catalog::access::Holder;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_engine_base::api::SessionKey;
 use lockgate_engine_base::assertions::impossible;
 use lockgate_engine_base::config::HTTP_LISTENER;
+use lockgate_engine_base::runtime::Env;
 use lockgate_engine_session::session::{Phase, Session, Sessions};
 use lockgate_wire::Error;
 
-use super::tenants::TenantAccounts;
+use super::ledger::Ledger;
+use super::payers::Payers;
 
-/// The tenant against which each session is counted.
+/// The holders against which each session is counted.
 #[derive(Default)]
-pub(super) struct Connections(BTreeMap<SessionKey, Arc<str>>);
+pub(super) struct Connections(BTreeMap<SessionKey, Payers>);
 
 /// A gateway has counted a forwarded session. HTTP sessions belong to the broker's pool.
-fn tenant<'a>(tenants: &'a TenantAccounts, key: SessionKey, session: &Session) -> Option<&'a Arc<str>> {
+fn payers(env: &Env, ledger: &mut Ledger, key: SessionKey, session: &Session) -> Option<Payers> {
     let counts = !key.is_forwarded() && session.phase != Phase::Closed && &*session.listener.name != HTTP_LISTENER;
-    tenants.find(&session.identity.principal().filter(|_| counts)?.name).map(|(name, _)| name)
+    ledger.payers(env, session, &session.identity.principal().filter(|_| counts)?.name)
 }
 
 impl Connections {
     /// Counts all open connections. A new or lowered limit closes none.
-    pub(super) fn recount(&mut self, tenants: &mut TenantAccounts, sessions: &mut Sessions) {
-        let counted =
-            sessions.iter_mut().filter_map(|(key, session)| Some((key, tenant(tenants, key, session)?.clone())));
+    pub(super) fn recount(&mut self, env: &Env, ledger: &mut Ledger, sessions: &mut Sessions) {
+        let counted = sessions.iter_mut().filter_map(|(key, session)| Some((key, payers(env, ledger, key, session)?)));
         self.0 = counted.collect();
-        tenants.accounts.values_mut().for_each(|account| account.own.connections = 0);
-        self.0.values().for_each(|tenant| count(tenants, tenant, 1));
+        ledger.accounts.values_mut().for_each(|account| account.own.connections = 0);
+        self.0.values().for_each(|payers| count(ledger, payers, 1));
     }
 
-    /// Counts a connection whose principal is new, unless that would exceed the limit.
+    /// Counts a connection whose principal is new, unless that would exceed a limit.
     pub(super) fn admit(
         &mut self,
-        tenants: &mut TenantAccounts,
+        env: &Env,
+        ledger: &mut Ledger,
         key: SessionKey,
         session: &Session,
     ) -> Result<(), Error> {
-        let name = tenant(tenants, key, session);
-        if name == self.0.get(&key) {
+        let payers = payers(env, ledger, key, session);
+        if payers.as_ref() == self.0.get(&key) {
             return Ok(());
         }
-        let name = name.cloned();
-        self.remove(tenants, key);
-        let Some(name) = name else { return Ok(()) };
-        let account = &tenants.accounts[&name];
-        let used = account.total().connections;
-        if let Some(limit) = account.limit(Quota::Connections).filter(|limit| used >= *limit) {
-            return Err(Quota::Connections.exceeded(&name, used, limit));
+        self.remove(ledger, key);
+        let Some(payers) = payers else { return Ok(()) };
+        for id in payers.iter() {
+            let account = &ledger.accounts[id];
+            let used = account.total().connections;
+            if let Some(limit) = account.limit(Quota::Connections).filter(|limit| used >= *limit) {
+                return Err(Quota::Connections.exceeded(Holder::parse(id), used, limit));
+            }
         }
-        count(tenants, &name, 1);
-        self.0.insert(key, name);
+        count(ledger, &payers, 1);
+        self.0.insert(key, payers);
         Ok(())
     }
 
     /// Counts a connection that another shard has admitted.
-    pub(super) fn take_in(&mut self, tenants: &mut TenantAccounts, key: SessionKey, session: &Session) {
-        if let Some(name) = tenant(tenants, key, session).cloned() {
-            count(tenants, &name, 1);
-            self.0.insert(key, name);
+    pub(super) fn take_in(&mut self, env: &Env, ledger: &mut Ledger, key: SessionKey, session: &Session) {
+        if let Some(payers) = payers(env, ledger, key, session) {
+            count(ledger, &payers, 1);
+            self.0.insert(key, payers);
         }
     }
 
-    pub(super) fn remove(&mut self, tenants: &mut TenantAccounts, key: SessionKey) {
-        self.0.remove(&key).iter().for_each(|tenant| count(tenants, tenant, -1));
+    pub(super) fn remove(&mut self, ledger: &mut Ledger, key: SessionKey) {
+        self.0.remove(&key).iter().for_each(|payers| count(ledger, payers, -1));
     }
 }
 
-fn count(tenants: &mut TenantAccounts, tenant: &Arc<str>, change: i64) {
-    let Some(account) = tenants.accounts.get_mut(tenant) else {
-        return impossible("a counted connection's tenant has no account");
-    };
-    account.own.connections = account.own.connections.saturating_add_signed(change);
-    if account.limit(Quota::Connections).is_some() {
-        tenants.unreported.insert(tenant.clone());
+fn count(ledger: &mut Ledger, payers: &Payers, change: i64) {
+    for id in payers.iter() {
+        let Some(account) = ledger.accounts.get_mut(id) else {
+            return impossible("the holder of a counted connection has no account");
+        };
+        account.own.connections = account.own.connections.saturating_add_signed(change);
+        if account.limit(Quota::Connections).is_some() {
+            ledger.unreported.insert(id.clone());
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The work that waits for a rate. Each flow keeps its order, and a tenant's flows of one priority take turns.
+//! The work that waits for a rate. Each flow keeps its order, and a holder's flows of one priority take turns.
+//! Work with two payers waits for the one with the longer debt, and then pays both.
 //!
 //! Requests are bounded by their session's credit, and deliveries by their subscription's slot.
 
@@ -9,7 +10,8 @@ use lockgate_engine_base::api::{Cost, Delivery, Incoming, Origin, Priority, Sess
 use lockgate_wire::{MonoTime, PartitionId, SubscriptionId, TopicId};
 
 use super::account::Direction;
-use super::tenants::TenantAccounts;
+use super::ledger::Ledger;
+use super::payers::Payers;
 
 /// Throttled work.
 pub(crate) enum Deferred {
@@ -30,7 +32,7 @@ pub(super) enum Flow {
 pub(super) type FlowId = (SessionKey, Flow);
 
 pub(super) struct Waiting {
-    pub(super) tenant: Arc<str>,
+    pub(super) payers: Payers,
     pub(super) work: Deferred,
     pub(super) cost: Cost,
     pub(super) since: MonoTime,
@@ -62,25 +64,26 @@ impl Waiting {
 /// What a flow's first item waits for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Gate {
-    tenant: Arc<str>,
+    holder: Arc<str>,
     direction: Direction,
     priority: Priority,
 }
 
 impl Gate {
-    fn of(tenants: &TenantAccounts, now: MonoTime, waiting: &Waiting) -> Self {
-        let Waiting { tenant, cost, .. } = waiting;
-        let direction = tenants.wait(now, tenant, *cost).map_or(Direction::Publish, |(_, direction)| direction);
-        let overdue = Self { tenant: tenant.clone(), direction, priority: Priority::Overdue };
+    fn of(ledger: &Ledger, now: MonoTime, waiting: &Waiting) -> Self {
+        let Waiting { payers, cost, .. } = waiting;
+        let longest = ledger.waits(now, payers, *cost).max();
+        let (_, direction, holder) = longest.unwrap_or((0, Direction::Publish, payers.narrowest()));
+        let overdue = Self { holder: holder.clone(), direction, priority: Priority::Overdue };
         // Once the overdraft is used up, the reserve is faster.
-        match waiting.is_overdue(now) && (cost.priority == Priority::Bulk || overdue.wait_ms(tenants, now) == 0) {
+        match waiting.is_overdue(now) && (cost.priority == Priority::Bulk || overdue.wait_ms(ledger, now) == 0) {
             true => overdue,
             false => Self { priority: cost.priority, ..overdue },
         }
     }
 
-    fn wait_ms(&self, tenants: &TenantAccounts, now: MonoTime) -> u64 {
-        let account = tenants.accounts.get(&self.tenant);
+    fn wait_ms(&self, ledger: &Ledger, now: MonoTime) -> u64 {
+        let account = ledger.accounts.get(&self.holder);
         account.map_or(0, |account| account.bucket(self.direction).wait_ms(now, self.priority))
     }
 }
@@ -93,7 +96,7 @@ pub(super) struct Flows {
     turns: BTreeMap<Gate, VecDeque<FlowId>>,
     /// The gates that overdue work has overtaken since the last promotion.
     overtaken: BTreeSet<Gate>,
-    /// The size of the writes that wait, by tenant.
+    /// The size of the writes that wait, by their narrowest payer.
     write_bytes: BTreeMap<Arc<str>, u64>,
 }
 
@@ -106,56 +109,51 @@ impl Flows {
         !self.turns.is_empty()
     }
 
-    /// The tenant of a flow with waiting work. New work queues behind it even if the tenant no longer has quotas.
-    pub(super) fn tenant(&self, id: FlowId) -> Option<&Arc<str>> {
-        Some(&self.flows.get(&id)?.front()?.tenant)
+    /// The payers of a flow with waiting work. New work queues behind it even if they no longer have quotas.
+    pub(super) fn payers(&self, id: FlowId) -> Option<&Payers> {
+        Some(&self.flows.get(&id)?.front()?.payers)
     }
 
-    /// Whether another write may wait. A tenant may hold as much as stays free, so it cannot displace the others.
-    pub(super) fn has_memory(&self, tenant: &str, max_bytes: u64) -> bool {
-        self.write_bytes.get(tenant).unwrap_or(&0) + self.write_bytes.values().sum::<u64>() < max_bytes
+    /// Whether another write may wait. A payer may hold as much as stays free, so it cannot displace the others.
+    pub(super) fn has_memory(&self, payers: &Payers, max_bytes: u64) -> bool {
+        self.write_bytes.get(payers.narrowest()).unwrap_or(&0) + self.write_bytes.values().sum::<u64>() < max_bytes
     }
 
     fn uncount(&mut self, waiting: &Waiting) {
-        let Some(bytes) = self.write_bytes.get_mut(&waiting.tenant) else { return };
+        let Some(bytes) = self.write_bytes.get_mut(waiting.payers.narrowest()) else { return };
         *bytes -= waiting.write_bytes().unwrap_or(0);
         if *bytes == 0 {
-            self.write_bytes.remove(&waiting.tenant);
+            self.write_bytes.remove(waiting.payers.narrowest());
         }
     }
 
     /// Whether new work of this cost has to queue.
-    pub(super) fn blocks(
-        &self,
-        tenants: &TenantAccounts,
-        now: MonoTime,
-        tenant: &Arc<str>,
-        id: FlowId,
-        cost: Cost,
-    ) -> bool {
-        let gate = |direction| Gate { tenant: tenant.clone(), direction, priority: cost.priority };
-        let has_queue = |direction| !self.turns.is_empty() && self.turns.contains_key(&gate(direction));
+    pub(super) fn blocks(&self, ledger: &Ledger, now: MonoTime, payers: &Payers, id: FlowId, cost: Cost) -> bool {
+        let has_queue = |holder: &Arc<str>, direction| {
+            !self.turns.is_empty()
+                && self.turns.contains_key(&Gate { holder: holder.clone(), direction, priority: cost.priority })
+        };
         self.flows.contains_key(&id)
-            || tenants.wait(now, tenant, cost).is_some_and(|(ms, rate)| ms > 0 || has_queue(rate))
+            || ledger.waits(now, payers, cost).any(|(ms, rate, holder)| ms > 0 || has_queue(holder, rate))
     }
 
-    pub(super) fn push(&mut self, tenants: &TenantAccounts, id: FlowId, waiting: Waiting) {
+    pub(super) fn push(&mut self, ledger: &Ledger, id: FlowId, waiting: Waiting) {
         if !self.flows.contains_key(&id) {
-            self.turns.entry(Gate::of(tenants, waiting.since, &waiting)).or_default().push_back(id);
+            self.turns.entry(Gate::of(ledger, waiting.since, &waiting)).or_default().push_back(id);
         }
         if let Some(bytes) = waiting.write_bytes() {
-            *self.write_bytes.entry(waiting.tenant.clone()).or_default() += bytes;
+            *self.write_bytes.entry(waiting.payers.narrowest().clone()).or_default() += bytes;
         }
         self.flows.entry(id).or_default().push_back(waiting);
     }
 
     /// Moves overdue flows ahead. One flow without a deadline follows them, or their debt would starve it.
-    pub(super) fn promote(&mut self, tenants: &TenantAccounts, now: MonoTime) {
+    pub(super) fn promote(&mut self, ledger: &Ledger, now: MonoTime) {
         for (gate, turns) in std::mem::take(&mut self.turns) {
             for id in turns {
                 let Some(first) = self.flows.get(&id).and_then(VecDeque::front) else { continue };
                 let gate = match first.patience {
-                    Patience::Due(at) if at <= now => Gate::of(tenants, now, first),
+                    Patience::Due(at) if at <= now => Gate::of(ledger, now, first),
                     Patience::Unlimited | Patience::Expires(_) if self.overtaken.remove(&gate) => {
                         Gate { priority: Priority::Overdue, ..gate.clone() }
                     }
@@ -170,14 +168,14 @@ impl Flows {
     /// The next item that its rate allows, or any item if `is_forced`.
     pub(super) fn pop(
         &mut self,
-        tenants: &TenantAccounts,
+        ledger: &Ledger,
         now: MonoTime,
         is_forced: bool,
         has_capacity: impl Fn(SessionKey, &Deferred) -> bool,
     ) -> Option<(SessionKey, Waiting)> {
         loop {
             let is_ready = |id: &FlowId| self.flows.get(id).is_none_or(|flow| has_capacity(id.0, &flow[0].work));
-            let mut due = self.turns.iter_mut().filter(|(gate, _)| is_forced || gate.wait_ms(tenants, now) == 0);
+            let mut due = self.turns.iter_mut().filter(|(gate, _)| is_forced || gate.wait_ms(ledger, now) == 0);
             let (id, gate, turns) = due.find_map(|(gate, turns)| {
                 Some((turns.remove(turns.iter().position(is_ready)?)?, gate.clone(), turns))
             })?;
@@ -193,7 +191,7 @@ impl Flows {
                 self.overtaken.extend(waiting.is_overdue(now).then_some(Gate { priority: Priority::Bulk, ..gate }));
             }
             match flow.front() {
-                Some(next) => self.turns.entry(Gate::of(tenants, now, next)).or_default().push_back(id),
+                Some(next) => self.turns.entry(Gate::of(ledger, now, next)).or_default().push_back(id),
                 None => drop(self.flows.remove(&id)),
             }
             self.uncount(&waiting);
@@ -201,9 +199,9 @@ impl Flows {
         }
     }
 
-    pub(super) fn deadline(&self, tenants: &TenantAccounts, now: MonoTime) -> Option<MonoTime> {
+    pub(super) fn deadline(&self, ledger: &Ledger, now: MonoTime) -> Option<MonoTime> {
         // Work without a debt is waiting for capacity.
-        self.turns.keys().map(|gate| now.plus_ms(gate.wait_ms(tenants, now).max(1))).min()
+        self.turns.keys().map(|gate| now.plus_ms(gate.wait_ms(ledger, now).max(1))).min()
     }
 
     pub(super) fn remove(&mut self, id: FlowId) -> VecDeque<Waiting> {
@@ -221,14 +219,14 @@ impl Flows {
     }
 
     /// Removes the reads that have expired.
-    pub(super) fn expire_reads(&mut self, now: MonoTime) -> Vec<(TopicId, Waiting)> {
+    pub(super) fn expire_reads(&mut self, now: MonoTime) -> Vec<Waiting> {
         let mut expired = Vec::new();
         self.flows.retain(|(_, kind), flow| {
-            while let Flow::Reads(topic) = kind
+            while let Flow::Reads(_) = kind
                 && let Some(waiting) =
                     flow.pop_front_if(|first| matches!(first.patience, Patience::Expires(at) if at <= now))
             {
-                expired.push((*topic, waiting));
+                expired.push(waiting);
             }
             !flow.is_empty()
         });

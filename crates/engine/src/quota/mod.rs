@@ -1,5 +1,5 @@
-//! Enforces tenants' rates and connections, and measures the stored bytes that leaders enforce. The catalog enforces
-//! their partitions.
+//! Enforces the rates and connections of tenants and principals, and measures the stored bytes that leaders enforce. The
+//! catalog enforces the tenants' partitions.
 //!
 //! Requests are metered on the client's own broker, before admission, so a flood costs the cluster nothing further.
 //! Deliveries are metered on the partition's broker, where holding one back stops the next.
@@ -8,14 +8,14 @@ mod account;
 mod bucket;
 mod connections;
 mod flows;
-mod tenants;
+mod ledger;
+mod payers;
 mod treatment;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use lockgate_catalog::access::Action;
 use lockgate_catalog::access::quota::Quota;
+use lockgate_catalog::access::{Action, Holder};
 use lockgate_engine_base::admission::{Admission, DEFAULT_FETCH_BYTES, Source};
 use lockgate_engine_base::api::output::Level;
 use lockgate_engine_base::api::{
@@ -27,29 +27,30 @@ use lockgate_engine_base::memory::pools::Pool;
 use lockgate_engine_base::runtime::{Env, FullTenants, Outbox};
 use lockgate_engine_cluster::cluster::Peers;
 use lockgate_engine_partition::partition::replicas::Replicas;
-use lockgate_engine_session::session::Sessions;
-use lockgate_wire::{Error, ErrorKind, MonoTime, Op, PartitionId, SubscriptionId, proto};
+use lockgate_engine_session::session::{Session, Sessions};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Op, PartitionId, SubscriptionId, TopicId, proto};
 
 use self::account::Direction;
 use self::connections::Connections;
 pub(crate) use self::flows::Deferred;
 use self::flows::{Flow, Flows, Patience, Waiting};
-use self::tenants::{MEASURE_EVERY_MS, TenantAccounts, throttled};
+use self::ledger::{Ledger, MEASURE_EVERY_MS, throttled};
+use self::payers::Payers;
 use self::treatment::{MAX_READ_WAIT_MS, Treatment, treatment};
 use crate::admit::admit;
 
-/// The reads in flight by request id, with their tenants and what they have paid in advance.
-pub(crate) type MeteredReads = BTreeMap<(SessionKey, u64), (Arc<str>, Cost)>;
+/// The reads in flight by request id, with their payers and what they have paid in advance.
+pub(crate) type MeteredReads = BTreeMap<(SessionKey, u64), (Payers, Cost)>;
 
-/// One shard's quota state: the tenants' accounts, their connections, and the throttled work.
+/// One shard's quota state: the accounts, the connections, and the throttled work.
 #[derive(Default)]
 pub(crate) struct Quotas {
-    pub(crate) tenants: TenantAccounts,
+    pub(crate) ledger: Ledger,
     connections: Connections,
     flows: Flows,
     reads: MeteredReads,
-    /// What Kafka sessions have paid for batches that are yet to come, and to which tenant.
-    prepaid: BTreeMap<SessionKey, (Arc<str>, u64)>,
+    /// What Kafka sessions have paid for batches that are yet to come, and to whom.
+    prepaid: BTreeMap<SessionKey, (Payers, u64)>,
     /// The sessions whose last read was not small. The size of a read is unknown until it is done.
     bulk_readers: BTreeSet<SessionKey>,
 }
@@ -62,9 +63,17 @@ pub(crate) struct Context<'a> {
 }
 
 impl Quotas {
-    /// Whether any tenant has a quota, or work still waits for one that was removed.
+    /// Whether anyone has a quota, or work still waits for one that was removed.
     pub(crate) fn is_active(&self) -> bool {
-        !self.tenants.accounts.is_empty() || !self.flows.is_empty()
+        self.ledger.has_limits || !self.flows.is_empty()
+    }
+
+    /// Whether a session's requests for this topic have to be metered.
+    pub(crate) fn meters(&self, env: &Env, key: SessionKey, session: &Session, topic: TopicId) -> bool {
+        self.is_active()
+            && (self.delays(key)
+                || env.view.topic(topic).is_some_and(|topic| self.ledger.tenant(&topic.name).is_some())
+                || session.identity.principal().is_some_and(|principal| env.view.access.quotas.restrict(principal)))
     }
 
     /// Whether any work of this session waits for a quota.
@@ -77,21 +86,16 @@ impl Quotas {
     }
 
     /// A session has come from another shard.
-    pub(crate) fn take_in(
-        &mut self,
-        key: SessionKey,
-        session: &lockgate_engine_session::session::Session,
-        reads: MeteredReads,
-    ) {
+    pub(crate) fn take_in(&mut self, env: &Env, key: SessionKey, session: &Session, reads: MeteredReads) {
         self.reads.extend(reads);
-        self.connections.take_in(&mut self.tenants, key, session);
+        self.connections.take_in(env, &mut self.ledger, key, session);
     }
 
     /// The access rules have changed.
     pub(crate) fn follow_view(&mut self, cx: Context<'_>) -> FullTenants {
-        self.tenants.follow_view(cx.env);
-        let tenants = self.tenants.full_tenants(cx.env, cx.outbox);
-        self.connections.recount(&mut self.tenants, cx.sessions);
+        self.ledger.follow_view(cx.env);
+        let tenants = self.ledger.full_tenants(cx.env, cx.outbox);
+        self.connections.recount(cx.env, &mut self.ledger, cx.sessions);
         tenants
     }
 
@@ -104,10 +108,10 @@ impl Quotas {
     ) -> Option<FullTenants> {
         let Context { env, outbox, sessions } = cx;
         let tenants =
-            self.tenants.measure(env, replicas, peers.as_deref()).then(|| self.tenants.full_tenants(env, outbox));
+            self.ledger.measure(env, replicas, peers.as_deref()).then(|| self.ledger.full_tenants(env, outbox));
         if tenants.is_some() {
             self.expire_reads(env, outbox, sessions);
-            self.flows.promote(&self.tenants, env.now.mono);
+            self.flows.promote(&self.ledger, env.now.mono);
             // A connection that is not read gets no response to its pings. Kafka's throttle times follow a wait.
             for key in self.flows.sessions() {
                 if sessions.get(key).is_some_and(|session| session.credit.is_throttled() && session.protocol != "kafka")
@@ -116,22 +120,24 @@ impl Quotas {
                 }
             }
         }
-        self.tenants.report(env, outbox, peers);
+        self.ledger.report(env, outbox, peers);
         tenants
     }
 
     fn expire_reads(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
-        for (topic, waiting) in self.flows.expire_reads(env.now.mono) {
-            let Deferred::Request(incoming, origin) = waiting.work else {
+        for Waiting { payers, work, cost, .. } in self.flows.expire_reads(env.now.mono) {
+            let Deferred::Request(incoming, origin) = work else {
                 impossible("an expired read is not a request");
                 continue;
             };
-            let error = match self.tenants.of_topic(env, topic) {
-                Some((tenant, account)) if let Some(limit) = account.limit(Quota::ReadRate) => {
-                    let wait_ms = account.read.wait_ms(env.now.mono, waiting.cost.priority).min(MAX_READ_WAIT_MS);
-                    throttled(ErrorKind::Overloaded, (tenant, Quota::ReadRate, limit), wait_ms)
+            let limited = self.ledger.waits(env.now.mono, &payers, cost).filter_map(|(wait_ms, _, id)| {
+                Some((wait_ms.min(MAX_READ_WAIT_MS), self.ledger.accounts[id].limit(Quota::ReadRate)?, id))
+            });
+            let error = match limited.max() {
+                Some((ms, limit, id)) => {
+                    throttled(ErrorKind::Overloaded, (Holder::parse(id), Quota::ReadRate, limit), ms)
                 }
-                _ => Error::new(ErrorKind::Overloaded, "the read waited too long for its tenant's quota; retry"),
+                None => Error::new(ErrorKind::Overloaded, "the read waited too long for a quota; retry"),
             };
             unthrottle(sessions, origin.key(), &incoming);
             outbox.reject(Origin { request_id: incoming.request_id, ..origin }, &error);
@@ -139,14 +145,14 @@ impl Quotas {
     }
 
     pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
-        self.tenants.deadline().into_iter().chain(self.flows.deadline(&self.tenants, now)).min()
+        self.ledger.deadline().into_iter().chain(self.flows.deadline(&self.ledger, now)).min()
     }
 
-    /// Counts a connection that may have authenticated. One above its tenant's limit is closed, after its request in
+    /// Counts a connection that may have authenticated. One above a limit is closed, after its request in
     /// flight, given as operation and id, is rejected. Returns whether it stays.
     pub(crate) fn admit_connection(&mut self, cx: Context<'_>, key: SessionKey, request: Option<(u16, u64)>) -> bool {
         let Some(session) = cx.sessions.get(key).filter(|_| self.is_active()) else { return true };
-        let Err(error) = self.connections.admit(&mut self.tenants, key, session) else { return true };
+        let Err(error) = self.connections.admit(cx.env, &mut self.ledger, key, session) else { return true };
         cx.outbox.metrics.quotas.rejected_connections += 1;
         cx.outbox.log(Level::Info, format!("connection from {} closed: {}", session.client.address, error.message));
         if let Some((op, request_id @ 1..)) = request {
@@ -181,18 +187,18 @@ impl Quotas {
         };
         let Ok(topic) = authorized else { return Some(incoming) };
         let flow = (key, if is_ordered { Flow::Ordered(topic.id) } else { Flow::Reads(topic.id) });
-        let (tenant, account) = self.tenants.find(&topic.name).unzip();
-        let Some(tenant) = tenant.or_else(|| self.flows.tenant(flow)).cloned() else { return Some(incoming) };
+        let payers = self.ledger.payers(env, session, &topic.name);
+        let Some(payers) = payers.or_else(|| self.flows.payers(flow).cloned()) else { return Some(incoming) };
         let Treatment::Waits(patience) = treatment else {
-            self.count_cleared(now, key, tenant, &incoming, cost);
+            self.count_cleared(env, key, payers, &incoming, cost);
             return Some(incoming);
         };
-        if let Some(rate) = account.and_then(|account| account.limit(Quota::ReadRate)) {
+        if let Some(rate) = self.ledger.limit(&payers, Quota::ReadRate) {
             cost.read = cost.read.map(|_| limit_response(request, rate));
         }
-        cost.priority = self.priority(key, &tenant, cost);
-        if !self.flows.blocks(&self.tenants, now, &tenant, flow, cost) {
-            self.start(cx, key, tenant, &incoming, cost);
+        cost.priority = self.priority(key, &payers, cost);
+        if !self.flows.blocks(&self.ledger, now, &payers, flow, cost) {
+            self.start(cx, key, payers, &incoming, cost);
             return Some(incoming);
         }
         let counts = &mut cx.outbox.metrics.quotas;
@@ -200,10 +206,12 @@ impl Quotas {
         let max = env.publish_share().min(env.memory_share(Pool::Publishes));
         // The frontends hold their clients' bytes in any case, and those clients take a rejection for a failure.
         let may_reject = !session.is_typed && (cost.priority == Priority::Bulk || session.credit.is_throttled());
-        if cost.publish.is_some() && may_reject && !self.flows.has_memory(&tenant, max) {
+        if cost.publish.is_some() && may_reject && !self.flows.has_memory(&payers, max) {
             cx.sessions.push(key, Push::Throttled { ms: 0 });
+            let holder = self.ledger.waits(now, &payers, cost).max().map_or(payers.narrowest(), |(.., id)| id);
+            let holder = Holder::parse(holder);
             let message =
-                format!("tenant {tenant} is above its publish_rate quota, and too many of its writes wait; slow down");
+                format!("{holder} is above its publish_rate quota, and too many of its writes wait; slow down");
             return Some(Incoming {
                 request: Err(Error::new(ErrorKind::Overloaded, message).with_limit(max)),
                 ..incoming
@@ -223,54 +231,71 @@ impl Quotas {
         let origin = Origin { charge, is_long_poll, ..Origin::new(env.shard, ReplyTo::Session(key), 0, incoming.op) };
         cx.sessions.charge(origin);
         self.flows.push(
-            &self.tenants,
+            &self.ledger,
             flow,
-            Waiting { tenant, work: Deferred::Request(incoming, origin), cost, since: now, patience },
+            Waiting { payers, work: Deferred::Request(incoming, origin), cost, since: now, patience },
         );
         None
     }
 
-    fn priority(&self, key: SessionKey, tenant: &str, cost: Cost) -> Priority {
-        let expects_bulk = cost.read == Some(0) && self.bulk_readers.contains(&key);
-        let account = self.tenants.accounts.get(tenant).filter(|_| !expects_bulk);
-        account.map_or(Priority::Bulk, |account| account.priority(cost))
+    /// Fails if a request for the topic would be throttled now. A check with `hold_ms` has waited instead.
+    pub(crate) fn check(&mut self, cx: Context<'_>, key: SessionKey, check: proto::CheckQuota) -> Result<(), Error> {
+        let payers = self.payers(&cx, key, TopicId(check.topic_id)).filter(|_| check.hold_ms.is_none());
+        let Some(payers) = payers else { return Ok(()) };
+        let counts = &mut cx.outbox.metrics.quotas;
+        let count = if check.is_read { &mut counts.throttled_reads } else { &mut counts.throttled_publishes };
+        self.ledger.check(cx.env, &payers, check).inspect_err(|_| *count += 1)
     }
 
-    fn count_cleared(&mut self, now: MonoTime, key: SessionKey, tenant: Arc<str>, incoming: &Incoming, mut cost: Cost) {
-        if let Some((bytes, (payee, paid))) = cost.publish.as_mut().zip(self.prepaid.get_mut(&key))
-            && *payee == tenant
+    fn payers(&mut self, cx: &Context<'_>, key: SessionKey, topic: TopicId) -> Option<Payers> {
+        self.ledger.payers(cx.env, cx.sessions.get(key)?, &cx.env.view.topic(topic)?.name)
+    }
+
+    fn priority(&self, key: SessionKey, payers: &Payers, cost: Cost) -> Priority {
+        let expects_bulk = cost.read == Some(0) && self.bulk_readers.contains(&key);
+        if expects_bulk { Priority::Bulk } else { self.ledger.priority(payers, cost) }
+    }
+
+    fn count_cleared(&mut self, env: &Env, key: SessionKey, payers: Payers, incoming: &Incoming, mut cost: Cost) {
+        if let Some((bytes, (payees, paid))) = cost.publish.as_mut().zip(self.prepaid.get_mut(&key))
+            && *payees == payers
         {
             (*bytes, *paid) = (bytes.saturating_sub(*paid), paid.saturating_sub(*bytes));
         }
-        self.tenants.accounts.get_mut(&tenant).into_iter().for_each(|account| account.spend(now, cost));
+        self.ledger.update(env, &payers, |account| account.spend(env.now.mono, cost));
         if cost.read.is_some() {
-            self.reads.insert((key, incoming.request_id), (tenant, cost));
+            self.reads.insert((key, incoming.request_id), (payers, cost));
         }
     }
 
-    fn start(&mut self, cx: Context<'_>, key: SessionKey, tenant: Arc<str>, incoming: &Incoming, cost: Cost) {
-        if let Some(bytes) = cost.publish.filter(|_| incoming.op == Op::CheckQuota.number())
-            && let Some((payee, unused)) = self.prepaid.insert(key, (tenant.clone(), bytes))
-            && let Some(account) = self.tenants.accounts.get_mut(&payee)
-        {
-            account.publish.refund(unused);
+    fn start(&mut self, cx: Context<'_>, key: SessionKey, payers: Payers, incoming: &Incoming, cost: Cost) {
+        if let Some(bytes) = cost.publish.filter(|_| incoming.op == Op::CheckQuota.number()) {
+            self.refund(cx.env, key);
+            self.prepaid.insert(key, (payers.clone(), bytes));
         }
-        self.spend(cx, key, &tenant, cost);
+        self.spend(cx, key, &payers, cost);
         if cost.read.is_some() {
-            self.reads.insert((key, incoming.request_id), (tenant, cost));
+            self.reads.insert((key, incoming.request_id), (payers, cost));
         }
     }
 
-    fn spend(&mut self, cx: Context<'_>, key: SessionKey, tenant: &str, cost: Cost) {
-        let Some(account) = self.tenants.accounts.get_mut(tenant) else { return };
-        account.spend(cx.env.now.mono, cost);
+    /// Returns what a Kafka session has paid for batches that did not come.
+    fn refund(&mut self, env: &Env, key: SessionKey) {
+        if let Some((payees, unused)) = self.prepaid.remove(&key) {
+            self.ledger.update(env, &payees, |account| account.publish.refund(unused));
+        }
+    }
+
+    fn spend(&mut self, cx: Context<'_>, key: SessionKey, payers: &Payers, cost: Cost) {
+        let now = cx.env.now.mono;
+        self.ledger.update(cx.env, payers, |account| account.spend(now, cost));
         if let Some(bytes @ 1..) = cost.read {
-            match account.priority(Cost::read(bytes)) {
+            match self.ledger.priority(payers, Cost::read(bytes)) {
                 Priority::Small => self.bulk_readers.remove(&key),
                 Priority::Bulk | Priority::Overdue => self.bulk_readers.insert(key),
             };
         }
-        if let Some((ms, _)) = account.wait(cx.env.now.mono, cost)
+        if let Some((ms, ..)) = self.ledger.waits(now, payers, cost).max()
             && cx.sessions.get(key).is_some_and(|session| session.is_typed)
         {
             cx.sessions.push(key, Push::Throttled { ms });
@@ -279,16 +304,14 @@ impl Quotas {
 
     /// Charges a read for its response.
     pub(crate) fn responded(&mut self, cx: Context<'_>, origin: Origin, outcome: Option<&Outcome>) {
-        let Some((tenant, advance)) = self.reads.remove(&(origin.key(), origin.request_id)) else { return };
-        if let Some(account) = self.tenants.accounts.get_mut(&tenant) {
-            account.read.refund(advance.read.unwrap_or(0));
-        }
+        let Some((payers, advance)) = self.reads.remove(&(origin.key(), origin.request_id)) else { return };
+        self.ledger.update(cx.env, &payers, |account| account.read.refund(advance.read.unwrap_or(0)));
         let response = outcome.and_then(|outcome| outcome.as_ref().ok());
         let cost = response.map_or(Cost::read(0), Metered::response_cost);
         if cost.read == Some(0) {
             self.bulk_readers.remove(&origin.key());
         }
-        self.spend(cx, origin.key(), &tenant, Cost { priority: advance.priority, ..cost });
+        self.spend(cx, origin.key(), &payers, Cost { priority: advance.priority, ..cost });
     }
 
     /// Returns a subscription's delivery or slot, unless it has to wait. Leased messages never do, since their leases
@@ -302,19 +325,19 @@ impl Quotas {
     ) -> Option<Deferred> {
         let flow = (key, Flow::Subscription(subscription));
         let now = cx.env.now.mono;
-        let tenant = self.tenants.of_topic(cx.env, partition.topic).map(|(tenant, _)| tenant);
-        let Some(tenant) = tenant.or_else(|| self.flows.tenant(flow)).cloned() else { return Some(work) };
+        let payers = self.payers(&cx, key, partition.topic);
+        let Some(payers) = payers.or_else(|| self.flows.payers(flow).cloned()) else { return Some(work) };
         let delivery = if let Deferred::Delivery(delivery) = &work { Some(delivery) } else { None };
         let cost = Cost::read(delivery.map_or(0, Delivery::payload_bytes) as u64);
-        let cost = Cost { priority: self.priority(key, &tenant, cost), ..cost };
+        let cost = Cost { priority: self.priority(key, &payers, cost), ..cost };
         if delivery.is_some_and(|one| one.body.leases.is_some())
-            || !self.flows.blocks(&self.tenants, now, &tenant, flow, cost)
+            || !self.flows.blocks(&self.ledger, now, &payers, flow, cost)
         {
-            self.spend(cx, key, &tenant, cost);
+            self.spend(cx, key, &payers, cost);
             return Some(work);
         }
         cx.outbox.metrics.quotas.throttled_reads += 1;
-        self.flows.push(&self.tenants, flow, Waiting { tenant, work, cost, since: now, patience: Patience::Unlimited });
+        self.flows.push(&self.ledger, flow, Waiting { payers, work, cost, since: now, patience: Patience::Unlimited });
         None
     }
 
@@ -329,18 +352,19 @@ impl Quotas {
             Deferred::Request(incoming, _) => cx.sessions.has_capacity(cx.env, key, incoming.op),
             Deferred::Delivery(_) | Deferred::Slot(..) => true,
         };
-        let (key, Waiting { tenant, work, cost, .. }) =
-            self.flows.pop(&self.tenants, cx.env.now.mono, cx.sessions.is_draining, has_capacity)?;
-        if let Some(account) = self.tenants.accounts.get_mut(&tenant)
-            && account.wait(cx.env.now.mono, Cost { priority: Priority::Bulk, ..cost }).is_none_or(|(ms, _)| ms == 0)
-        {
-            account.owes_turn.insert(if cost.publish.is_some() { Direction::Publish } else { Direction::Read });
-        }
+        let (key, Waiting { payers, work, cost, .. }) =
+            self.flows.pop(&self.ledger, cx.env.now.mono, cx.sessions.is_draining, has_capacity)?;
+        let direction = if cost.publish.is_some() { Direction::Publish } else { Direction::Read };
+        self.ledger.update(cx.env, &payers, |account| {
+            if account.wait(cx.env.now.mono, Cost { priority: Priority::Bulk, ..cost }).is_none_or(|(ms, _)| ms == 0) {
+                account.owes_turn.insert(direction);
+            }
+        });
         if let Deferred::Request(incoming, _) = &work {
             unthrottle(cx.sessions, key, incoming);
-            self.start(cx, key, tenant, incoming, cost);
+            self.start(cx, key, payers, incoming, cost);
         } else {
-            self.spend(cx, key, &tenant, cost);
+            self.spend(cx, key, &payers, cost);
         }
         Some((key, work))
     }
@@ -353,12 +377,8 @@ impl Quotas {
 
     /// Drops the waiting work of a session whose transport is gone.
     pub(crate) fn detached(&mut self, cx: Context<'_>, key: SessionKey) {
-        self.connections.remove(&mut self.tenants, key);
-        if let Some((payee, unused)) = self.prepaid.remove(&key)
-            && let Some(account) = self.tenants.accounts.get_mut(&payee)
-        {
-            account.publish.refund(unused);
-        }
+        self.connections.remove(&mut self.ledger, key);
+        self.refund(cx.env, key);
         self.bulk_readers.remove(&key);
         self.take_reads(key);
         for waiting in self.flows.remove_session(key) {

@@ -9,14 +9,14 @@ use lockgate_wire::{PartitionId, SubscriptionId};
 use super::dispatch::{self, Dispatch};
 use crate::quota::{self, Deferred, Quotas};
 
-/// The path of a delivery, with the read rates of the tenants.
+/// The path of a delivery, with the read rates.
 pub(super) struct Deliveries<'a> {
     pub(super) dispatch: Dispatch<'a>,
     pub(super) quotas: &'a mut Quotas,
 }
 
 impl Deliveries<'_> {
-    /// Passes on a subscription's delivery or free slot, now or once its tenant's read rate allows it.
+    /// Passes on a subscription's delivery or free slot, now or once the read rates allow it.
     pub(super) fn pace(&mut self, key: SessionKey, subscription: SubscriptionId, work: Deferred) {
         let session = if self.quotas.is_active() { self.dispatch.sessions.get(key) } else { None };
         let partition = session.and_then(|session| session.subscriptions.partition(subscription).ok());

@@ -31,7 +31,7 @@ pub(super) struct Intake {
     pub(super) inspections: NodeInspections,
 }
 
-/// Everything that a request can be for: a partition, a tenant's quotas, or the catalog.
+/// Everything that a request can be for: a partition, the quotas, or the catalog.
 pub(super) struct Context<'a> {
     pub(super) dispatch: Dispatch<'a>,
     pub(super) quotas: &'a mut Quotas,
@@ -249,11 +249,9 @@ impl Intake {
                     &request,
                 );
             }
-            Admitted::Quotas { tenant } => {
-                sessions.respond(env, outbox, origin, cx.quotas.tenants.describe(env, tenant))
-            }
+            Admitted::Quotas(request) => sessions.respond(env, outbox, origin, cx.quotas.ledger.describe(env, request)),
             Admitted::CheckQuota(check) => {
-                cx.quotas.tenants.check(env, outbox, check)?;
+                cx.quotas.check(quota::Context { env, outbox, sessions }, key, check)?;
                 sessions.respond(env, outbox, origin, proto::CheckQuotaOk {});
             }
             Admitted::Query(query) => {

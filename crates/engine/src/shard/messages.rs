@@ -64,7 +64,7 @@ impl Shard {
                 let is_delivered = self.core.sessions.push_amqp_reply(env, body, payload);
                 self.core.outbox.respond(origin, proto::AmqpReplyOk { is_delivered });
             }
-            Message::QuotaUsage(by, report) => self.core.quotas.tenants.reported(env, by, &report),
+            Message::QuotaUsage(by, report) => self.core.quotas.ledger.reported(env, by, &report),
             Message::ViewTaken { version } => {
                 self.core.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
             }
@@ -243,7 +243,7 @@ impl Shard {
             PeerEvent::QuotaUsage(node, report) => {
                 let report = Arc::new(report);
                 outbox.broadcast(|| Message::QuotaUsage(Reporter::Node(node), report.clone()));
-                self.core.quotas.tenants.reported(env, Reporter::Node(node), &report);
+                self.core.quotas.ledger.reported(env, Reporter::Node(node), &report);
             }
             PeerEvent::Compacted(id, report) => self.core.partitions().notify(id, Message::Compacted(id, report)),
             PeerEvent::Lagging { from, partition, replica } => {

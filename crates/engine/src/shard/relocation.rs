@@ -94,7 +94,7 @@ impl Shard {
             let moved = Movable::Session(SessionRef { shard: session.first_shard, key });
             announce(&self.core.env, &mut self.core.outbox, || Step::Release(moved));
         }
-        self.core.quotas.take_in(key, &session, reads);
+        self.core.quotas.take_in(&self.core.env, key, &session, reads);
         self.core.sessions.take_in(key, session);
         self.frontend.connections.take_in(connection, transport);
         self.core.outbox.metrics.shard_moves.connections += 1;

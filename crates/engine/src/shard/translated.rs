@@ -101,10 +101,10 @@ impl TranslatedConnection<'_> {
     ) {
         self.core.env.now = now;
         let key = self.key;
-        if !self.core.quotas.is_active()
-            && !self.core.sessions.is_draining
+        if !self.core.sessions.is_draining
             && let Some(partition) = self.core.replicas.partitions.get_mut(&id)
             && let Some(session) = self.core.sessions.get_mut(key).filter(|session| session.phase == Phase::Open)
+            && !self.core.quotas.meters(&self.core.env, key, session, id.topic)
             && session.identity.topic(&self.core.env.view, id.topic.0, Action::Subscribe).is_ok()
         {
             self.core.relocation.sessions.count(&self.core.env, key, session, self.core.env.shard);

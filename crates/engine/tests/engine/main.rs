@@ -12,6 +12,7 @@ mod leaving;
 mod limits;
 mod mesh;
 mod pacing;
+mod principal_quotas;
 mod quotas;
 mod replay;
 mod restarts;

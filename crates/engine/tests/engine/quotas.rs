@@ -21,7 +21,7 @@ fn with_tenant(layout: Layout) -> Brokers {
 
 fn limit(brokers: &mut Brokers, name: &str, limit: Option<u64>) {
     let set = limit.into_iter().map(|limit| (name.to_owned(), limit)).collect();
-    let change = proto::ChangeQuota { tenant: "acme".into(), set, remove: vec![name.into()] };
+    let change = proto::ChangeQuota { tenant: "acme".into(), set, remove: vec![name.into()], ..Default::default() };
     let _: proto::ChangeQuotaOk = brokers.manage(&change).unwrap();
     brokers.advance(1_000);
 }
@@ -169,7 +169,7 @@ fn a_full_tenant_can_read_and_delete_across_a_failover() {
 /// What a node reports as the tenant's stored bytes.
 fn stored_bytes(brokers: &mut Brokers, node: usize) -> Option<u64> {
     let client = brokers.connect_to(node);
-    let request = proto::DescribeQuota { tenant: "acme".into() };
+    let request = proto::DescribeQuota { tenant: "acme".into(), ..Default::default() };
     let described: proto::DescribeQuotaOk = brokers.ask(&client, &request).unwrap();
     described.quotas.into_iter().find(|quota| quota.name == "stored_bytes").unwrap().used
 }
@@ -267,8 +267,9 @@ fn waiting_writes_are_bounded_per_tenant() {
         let tenant = proto::ChangeTenant { name: name.into(), create: true, ..Default::default() };
         let _: proto::ChangeTenantOk = brokers.manage(&tenant).unwrap();
         let set = [("publish_rate".into(), 1_000)].into();
-        let _: proto::ChangeQuotaOk =
-            brokers.manage(&proto::ChangeQuota { tenant: name.into(), set, remove: vec![] }).unwrap();
+        let _: proto::ChangeQuotaOk = brokers
+            .manage(&proto::ChangeQuota { tenant: name.into(), set, remove: vec![], ..Default::default() })
+            .unwrap();
         let topic = brokers.create(&format!("{name}/shop/orders"), TopicKind::Stream, 1, &[]);
         let ids = [(); 10].map(|()| brokers.send(&client, &publish(topic, 0), block()));
         brokers.advance(100);

@@ -63,8 +63,8 @@ async fn change_quotas(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Delays a whole request, before any part of it is applied, while this rate of the topic's tenant is exhausted. It is
-/// rejected if that would take too long.
+/// Delays a whole request, before any part of it is applied, while this rate of the caller or of the topic's tenant is
+/// exhausted. It is rejected if that would take too long.
 pub(crate) async fn check_rate(session: &Session, topic: &str, rate: Quota) -> Result<()> {
     check_rate_for(session, topic, rate, None, &BodyMemory::default()).await
 }
@@ -95,9 +95,10 @@ pub(crate) async fn check_rate_for(
 pub(super) async fn probe_rate(session: &Session, topic: &str, rate: Quota, bytes: Option<usize>) -> Result<()> {
     let view = session.api.view()?;
     let tenant = tenant_of(topic).and_then(|name| view.access.tenants.get(name));
-    let limited =
-        tenant.filter(|tenant| tenant.quotas.contains_key(rate.name())).and_then(|_| view.topic_by_name(topic));
-    let Some(topic) = limited else { return Ok(()) };
+    let own = if view.access.quotas.is_empty() { None } else { session.principal().await? };
+    let is_limited = tenant.is_some_and(|tenant| tenant.quotas.contains_key(rate.name()))
+        || own.is_some_and(|own| view.access.quotas.limit(own.kind(), &own.name, rate).is_some());
+    let Some(topic) = is_limited.then(|| view.topic_by_name(topic)).flatten() else { return Ok(()) };
     let (is_read, bytes) = (rate == Quota::ReadRate, bytes.map(|bytes| bytes as u64));
     match Box::pin(session.read(proto::CheckQuota { topic_id: topic.id.0, is_read, bytes, hold_ms: None })).await {
         Err(error) if error.is(ErrorKind::LimitReached) => Err(error),

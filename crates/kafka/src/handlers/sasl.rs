@@ -48,6 +48,8 @@ pub(crate) struct Login {
     chosen_namespace: Option<String>,
     /// Known once the engine has accepted a request.
     pub(crate) namespace: Option<Namespace>,
+    /// Known with the namespace, unless the client is anonymous.
+    pub(crate) principal: Option<proto::PrincipalName>,
     failure: Option<String>,
 }
 
@@ -60,8 +62,9 @@ impl Login {
         self.namespace.is_some()
     }
 
-    pub(crate) fn establish(&mut self, tenant: &str) -> Namespace {
-        let tenant = if tenant.is_empty() { DEFAULT_PART } else { tenant };
+    pub(crate) fn establish(&mut self, own: &proto::WhoAmIOk) -> Namespace {
+        self.principal.clone_from(&own.principal);
+        let tenant = if own.tenant.is_empty() { DEFAULT_PART } else { &own.tenant };
         let namespace =
             Namespace(format!("{tenant}/{}/", self.chosen_namespace.as_deref().unwrap_or(DEFAULT_PART)).into());
         self.namespace.insert(namespace).clone()
@@ -165,7 +168,7 @@ async fn advance(cx: &Cx, message: Bytes) -> Result<Outcome<Bytes>> {
     };
     match login.await {
         Ok(own) => cx.with(|State { login, .. }| {
-            let namespace = login.establish(&own.tenant);
+            let namespace = login.establish(&own);
             if let Some(((principal, _), previous)) = login.token.take().zip(previous)
                 && (principal != own.description || previous.0 != namespace.0)
             {

@@ -43,8 +43,12 @@ impl Role for QuotaSetter {
             settings: [("max_batch_bytes".into(), "8KiB".into())].into(),
             ..Default::default()
         };
-        let change =
-            |tenant: &str, set| proto::ChangeQuota { tenant: tenant.into(), set, remove: RATES.map(Into::into).into() };
+        let change = |tenant: &str, set| proto::ChangeQuota {
+            tenant: tenant.into(),
+            set,
+            remove: RATES.map(Into::into).into(),
+            ..Default::default()
+        };
         match self.done {
             _ if self.is_lifting => io.request(&change(THROTTLED, [].into())),
             step @ 0..2 => io.request(&proto::ChangeTenant {

@@ -91,7 +91,7 @@ requests! {
     RecoverPartition, MoveReplica, ProvisionPrincipal in Box, ChangeAmqp in Box, ListAmqp, RecoverCatalog,
     ExportCatalog, WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles, ChangeCertificateRule,
     ListCertificateRules, ChangeIdentityProvider in Box, ListIdentityProviders, RotateSigningKey, InspectNode,
-    ReadActivity, CloseConnection, ChangeQuota, DescribeQuota, CheckQuota, CheckTopic, Backup in Box,
+    ReadActivity, CloseConnection, ChangeQuota in Box, DescribeQuota, CheckQuota, CheckTopic, Backup in Box,
 
     Subscribe in Box @ leader, CommitCursor @ leader, GetCursor @ leader, ListOffsets @ leader, Fetch @ leader,
     ListCursors @ leader, DeleteCursor @ leader, Purge @ leader, Lease @ leader, Settle in Box @ leader,

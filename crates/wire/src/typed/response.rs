@@ -119,7 +119,7 @@ responses! {
     CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), MoveReplica(MoveReplicaOk),
     ProvisionPrincipal(ProvisionPrincipalOk), ChangeAmqp(ChangeAmqpOk), ListAmqp(ListAmqpOk, may_be_stale) in Box,
     AmqpReply(AmqpReplyOk), RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk),
-    WhoAmI(WhoAmIOk, may_be_stale), ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
+    WhoAmI(WhoAmIOk, may_be_stale) in Box, ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
     ListTenants(ListTenantsOk, may_be_stale), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk, may_be_stale),
     ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk, may_be_stale),
     ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk, may_be_stale),

@@ -124,8 +124,9 @@ fn a_restored_catalog_equals_its_source_even_above_a_quota() {
     let tenant = proto::ChangeTenant { name: "default".into(), create: true, ..Default::default() };
     let _: proto::ChangeTenantOk = brokers.manage(&tenant).unwrap();
     let set = [("partitions".into(), 1), ("stored_bytes".into(), 1)].into();
-    let _: proto::ChangeQuotaOk =
-        brokers.manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![] }).unwrap();
+    let _: proto::ChangeQuotaOk = brokers
+        .manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![], ..Default::default() })
+        .unwrap();
     brokers.create_key("operator", lockgate_engine_testkit::fixtures::EVERYTHING);
     brokers.back_up();
     use_old_defaults(&brokers.cluster.store);

@@ -10,8 +10,10 @@ fn limit(q: &mut Queue, bytes: u64) {
     let tenant = proto::ChangeTenant { name: "default".into(), create: true, ..Default::default() };
     let _: proto::ChangeTenantOk = q.brokers.manage(&tenant).unwrap();
     let set = [("stored_bytes".into(), bytes)].into();
-    let _: proto::ChangeQuotaOk =
-        q.brokers.manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![] }).unwrap();
+    let _: proto::ChangeQuotaOk = q
+        .brokers
+        .manage(&proto::ChangeQuota { tenant: "default".into(), set, remove: vec![], ..Default::default() })
+        .unwrap();
 }
 
 /// Sets a quota that the topic's live data exceeds.

@@ -1,4 +1,4 @@
-//! The metrics of tenants' quotas.
+//! The metrics of quotas.
 
 use super::table::gauge;
 use super::{Metric, MetricKind, Source};
@@ -8,7 +8,7 @@ pub(super) const QUOTA_METRICS: &[Metric] = &[
         name: "lockgate_quota_exceeded_total",
         kind: MetricKind::Counter,
         label: Some("quota"),
-        help: "Requests, deliveries and connections that a tenant's quota delayed or rejected.",
+        help: "Requests, deliveries and connections that a quota delayed or rejected.",
         source: Source::Labelled(&[
             ("publish_rate", |p| p.engine.quotas.throttled_publishes),
             ("read_rate", |p| p.engine.quotas.throttled_reads),

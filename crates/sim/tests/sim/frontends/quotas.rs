@@ -15,8 +15,12 @@ fn limited(layout: Layout, rate: &str) -> Fixture {
     let mut fixture = Fixture::new(layout);
     let tenant = proto::ChangeTenant { name: "default".into(), create: true, ..Default::default() };
     let _: proto::ChangeTenantOk = fixture.brokers.manage(&tenant).unwrap();
-    let change =
-        proto::ChangeQuota { tenant: "default".into(), set: [(rate.into(), RATE as u64)].into(), remove: vec![] };
+    let change = proto::ChangeQuota {
+        tenant: "default".into(),
+        set: [(rate.into(), RATE as u64)].into(),
+        remove: vec![],
+        ..Default::default()
+    };
     let _: proto::ChangeQuotaOk = fixture.brokers.manage(&change).unwrap();
     fixture
 }
@@ -113,7 +117,7 @@ fn a_tenant_in_debt_is_shown_at_its_rate() {
     fixture.call(client, &bulk(&topic, 60));
     fixture.advance(10_000);
     let usage: proto::DescribeQuotaOk =
-        fixture.brokers.manage(&proto::DescribeQuota { tenant: "default".into() }).unwrap();
+        fixture.brokers.manage(&proto::DescribeQuota { tenant: "default".into(), ..Default::default() }).unwrap();
     assert!(usage.quotas[0].used.is_some_and(|used| used.abs_diff(RATE as u64) < 300), "{usage:?}");
 }
 
