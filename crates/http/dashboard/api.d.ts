@@ -381,7 +381,7 @@ declare namespace Api {
     arguments_base64?: string;
   };
 
-  type Principal = { name: string; created_ms: number; grants: string[] };
+  type Principal = { name: string; created_ms: number; grants: string[]; quotas: Record<string, number> };
   type Namespace = { name: string; topics: number };
   type Tenant = { name: string; is_registered: boolean; namespaces: Namespace[]; description: string };
   type RoleMapping = { claim: string; value: string; role: string };

@@ -59,6 +59,8 @@ pub(crate) enum UserCommand {
     Grant(Change),
     /// Revoke permissions from a user
     Revoke(Change),
+    /// Show a user's quotas and their usage, or set them
+    Quota(quota::OfPrincipal),
 }
 
 #[derive(Debug, Subcommand)]
@@ -87,6 +89,8 @@ pub(crate) enum KeyCommand {
     Grant(Change),
     /// Revoke permissions from an API key
     Revoke(Change),
+    /// Show an API key's quotas and their usage, or set them
+    Quota(quota::OfPrincipal),
 }
 
 #[derive(Debug, Args)]
@@ -130,6 +134,7 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
         UserCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         UserCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         UserCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
+        UserCommand::Quota(args) => quota::of_principal(KIND, &args, global).await,
     }
 }
 
@@ -150,6 +155,7 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
         KeyCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         KeyCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         KeyCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
+        KeyCommand::Quota(args) => quota::of_principal(KIND, &args, global).await,
     }
 }
 
@@ -221,10 +227,24 @@ async fn print_grants(global: &Global, kind: &str, principals: &[Principal]) -> 
         if principals.is_empty() {
             return format!("there are no {kind}s");
         }
-        let row = |principal: &Principal| [principal.name.clone(), shown_grants(&principal.grants).join(" ")];
-        output::table(["NAME", "PERMISSIONS"], principals.iter().map(row))
+        let grants = |principal: &Principal| shown_grants(&principal.grants).join(" ");
+        if principals.iter().all(|one| one.quotas.is_empty()) {
+            return output::table(
+                ["NAME", "PERMISSIONS"],
+                principals.iter().map(|one| [one.name.clone(), grants(one)]),
+            );
+        }
+        let row = |one: &Principal| [one.name.clone(), quota::summary(&one.quotas), grants(one)];
+        output::table(["NAME", "QUOTAS", "PERMISSIONS"], principals.iter().map(row))
     };
-    let item = |principal: &Principal| json!({ "name": principal.name, "created_ms": principal.created_ms, "grants": principal.grants });
+    let item = |principal: &Principal| {
+        let mut item =
+            json!({ "name": principal.name, "created_ms": principal.created_ms, "grants": principal.grants });
+        if !principal.quotas.is_empty() {
+            item["quotas"] = principal.quotas.iter().map(|one| (one.name.as_str(), one.limit)).collect();
+        }
+        item
+    };
     output::print(global, text, || principals.iter().map(item).collect())
 }
 

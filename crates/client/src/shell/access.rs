@@ -4,6 +4,7 @@ use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, PrincipalKind};
 
 use super::client::Client;
+use super::tenants::quota_change;
 use crate::core::Resend;
 use crate::error::ClientError;
 
@@ -22,6 +23,14 @@ pub(super) const PAGE: u32 = 1_000;
 #[derive(Clone)]
 pub struct Access {
     client: Client,
+}
+
+/// An empty name, such as that of an unset variable, must not select the default.
+fn quota_holder(kind: PrincipalKind, name: Option<&str>) -> Result<proto::PrincipalName, ClientError> {
+    if name == Some("") {
+        lockgate_wire::name::check_principal_name("").map_err(ClientError::Refused)?;
+    }
+    Ok(proto::PrincipalName { kind: kind.into(), name: name.unwrap_or_default().into() })
 }
 
 impl Access {
@@ -45,6 +54,28 @@ impl Access {
     pub async fn create_api_key(&self, name: &str, grants: Vec<String>) -> Result<String, ClientError> {
         let create = proto::CreateApiKey { name: name.into(), grants };
         Ok(self.change::<_, proto::CreateApiKeyOk>(create).await?.api_key)
+    }
+
+    /// Sets the quotas `publish_rate`, `read_rate` or `connections` of a user or an API key. A limit of `None` removes
+    /// one. Without a name, it sets the default that applies to each principal of that kind.
+    pub async fn set_quotas(
+        &self,
+        kind: PrincipalKind,
+        name: Option<&str>,
+        limits: &[(&str, Option<u64>)],
+    ) -> Result<(), ClientError> {
+        let change = proto::ChangeQuota { principal: Some(quota_holder(kind, name)?), ..quota_change(limits) };
+        self.change::<_, proto::ChangeQuotaOk>(change).await.map(drop)
+    }
+
+    /// Returns every quota of a user or an API key, with its limit and usage. Without a name, it returns the defaults.
+    pub async fn quotas(
+        &self,
+        kind: PrincipalKind,
+        name: Option<&str>,
+    ) -> Result<Vec<proto::QuotaStatus>, ClientError> {
+        let describe = proto::DescribeQuota { principal: Some(quota_holder(kind, name)?), ..Default::default() };
+        self.client.call(&describe, Resend::Safe).await.map(|proto::DescribeQuotaOk { quotas, .. }| quotas)
     }
 
     /// Deletes a user or an API key and revokes access for its open sessions.

@@ -27,6 +27,13 @@ impl Client {
     }
 }
 
+/// A change of limits that has no holder yet.
+pub(super) fn quota_change(limits: &[(&str, Option<u64>)]) -> proto::ChangeQuota {
+    let set = limits.iter().filter_map(|&(name, limit)| Some((name.into(), limit?))).collect();
+    let remove = limits.iter().filter(|(_, limit)| limit.is_none()).map(|&(name, _)| name.into()).collect();
+    proto::ChangeQuota { set, remove, ..Default::default() }
+}
+
 impl Tenants {
     /// Registers a tenant. Topics that already have its name become its own.
     pub async fn create(&self, name: &str, description: &str) -> Result<(), ClientError> {
@@ -42,9 +49,7 @@ impl Tenants {
 
     /// Sets quotas by name: `publish_rate`, `read_rate`, `stored_bytes`, `partitions` or `connections`. `None` removes one.
     pub async fn set_quotas(&self, tenant: &str, limits: &[(&str, Option<u64>)]) -> Result<(), ClientError> {
-        let set = limits.iter().filter_map(|&(name, limit)| Some((name.into(), limit?))).collect();
-        let remove = limits.iter().filter(|(_, limit)| limit.is_none()).map(|&(name, _)| name.into()).collect();
-        let change = proto::ChangeQuota { tenant: tenant.into(), set, remove, ..Default::default() };
+        let change = proto::ChangeQuota { tenant: tenant.into(), ..quota_change(limits) };
         self.client.call(&change, Resend::Never).await.map(|proto::ChangeQuotaOk {}| ())
     }
 

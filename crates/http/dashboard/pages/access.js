@@ -7,8 +7,9 @@ import { identity, isDevelopmentMode, may } from "../lib/identity.js";
 import { relabel } from "../lib/names.js";
 import { confirm, copyButton, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { button, chips, loaded, notice, pageHeader, rowButton, tabs } from "../ui/widgets.js";
+import { button, chips, loaded, muted, notice, pageHeader, rowButton, tabs } from "../ui/widgets.js";
 import { GrantEditor } from "./grants.js";
+import { quotaLabels } from "./quotas.js";
 import { tenantsTab } from "./tenants.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -117,7 +118,11 @@ const principalsTab = (kind) => (/** @type {Scope} */ scope) => {
       {
         title: "Name",
         class: "subject",
-        cell: (one) => [h("strong", one.name), h("div.narrow", chips(one.grants.map(relabel)))],
+        cell: (one) => [
+          h("strong", one.name),
+          quotaLabels(one).map((label) => h("div", muted(label))),
+          h("div.narrow", chips(one.grants.map(relabel))),
+        ],
         sort: (one) => one.name,
       },
       { title: "Grants", class: "wide", cell: (one) => chips(one.grants.map(relabel)) },

@@ -1,4 +1,4 @@
-// A tenant's quotas and their usage.
+// A tenant's quotas and their usage, and the limits of a user or an API key.
 
 import { get, segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -20,8 +20,12 @@ const KINDS = {
   connections: { label: "Connections", format: count },
 };
 
-/** @param {Api.Quota} quota */
+/** @param {{ name: string }} quota */
 const kindOf = ({ name }) => KINDS[name] ?? { label: name, format: count };
+
+/** @param {Api.Principal} principal */
+export const quotaLabels = ({ quotas }) =>
+  Object.entries(quotas).map(([name, limit]) => `${kindOf({ name }).label} ${kindOf({ name }).format(limit)}`);
 
 /** @param {Api.Quota} quota */
 function usage(quota) {

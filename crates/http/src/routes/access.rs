@@ -1,5 +1,7 @@
 //! Users, API keys, roles, their grants, and certificate rules.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::http::StatusCode;
 use lockgate_wire::proto;
@@ -52,7 +54,14 @@ response! {
 
 response! {
     /// A user, an API key or a role.
-    Principal from principal: proto::Principal { name: String, created_ms: i64, grants: Vec<String>, }
+    Principal from principal: proto::Principal {
+        name: String,
+        created_ms: i64,
+        grants: Vec<String>,
+        /// The limits that apply to a user or an API key, by quota.
+        quotas: BTreeMap<String, u64> =
+            principal.quotas.into_iter().filter_map(|one| Some((one.name, one.limit?))).collect(),
+    }
 }
 response! { Principals { items: Vec<Principal>, next: Option<String>, } }
 

@@ -1,4 +1,4 @@
-//! Tenants' quotas, and the check that makes a request wait for an exhausted rate.
+//! The quotas of tenants, users and API keys, and the check that makes a request wait for an exhausted rate.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,6 +7,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_wire::proto::PrincipalKind;
 use lockgate_wire::{ErrorKind, proto};
 use utoipa_axum::routes;
 
@@ -24,22 +25,47 @@ const MAX_WAIT: Duration = Duration::from_secs(20);
 const RECHECK: Duration = Duration::from_millis(250);
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(list_quotas, change_quotas))
+    Routes::new()
+        .routes(routes!(list_quotas, change_quotas))
+        .routes(routes!(list_user_quotas, change_user_quotas))
+        .routes(routes!(list_api_key_quotas, change_api_key_quotas))
 }
 
 response! {
     TenantQuota from quota: proto::QuotaStatus {
         name: String,
         limit: Option<u64>,
-        /// Measured only for a tenant that has some quota.
+        /// Measured only for a tenant or a principal that has some quota.
         used: Option<u64>,
+        /// The limit is the default of all users, or of all API keys.
+        is_default: bool,
     }
 }
 response! { TenantQuotas { items: Vec<TenantQuota>, } }
 body! {
     QuotaChange {
-        /// `publish_rate`, `read_rate` (bytes per second), `stored_bytes`, `partitions`, `connections`. Null removes one.
+        /// `publish_rate`, `read_rate` (bytes per second), `connections`, and for a tenant `stored_bytes` and `partitions`.
+        /// Null removes one.
         limits: BTreeMap<String, Option<u64>>,
+    }
+}
+
+parameters! {
+    Holder in Path {
+        /// Percent-encoded: a tenant's `acme/ann` is `acme%2Fann`. `*` is the default for those without a limit of their own.
+        name: String,
+    }
+}
+
+impl Holder {
+    fn name(&self) -> Option<&str> {
+        Some(self.name.as_str()).filter(|name| *name != "*")
+    }
+}
+
+impl QuotaChange {
+    fn pairs(&self) -> Vec<(&str, Option<u64>)> {
+        self.limits.iter().map(|(name, limit)| (name.as_str(), *limit)).collect()
     }
 }
 
@@ -58,8 +84,45 @@ async fn change_quotas(
     Path(path): Path<TenantPath>,
     Body(change, _): Body<QuotaChange>,
 ) -> Result<StatusCode> {
-    let limits: Vec<_> = change.limits.iter().map(|(name, limit)| (name.as_str(), *limit)).collect();
-    session.tenants().set_quotas(&path.tenant, &limits).await?;
+    session.tenants().set_quotas(&path.tenant, &change.pairs()).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// List a user's quotas and their usage
+#[utoipa::path(get, path = "/v1/users/{name}/quotas", params(Holder),
+    responses((status = 200, description = "Every quota, set or not.", body = TenantQuotas)))]
+async fn list_user_quotas(session: Session, Path(path): Path<Holder>) -> Result<Json<TenantQuotas>> {
+    Ok(Json(TenantQuotas { items: all(session.access().quotas(PrincipalKind::User, path.name()).await?) }))
+}
+
+/// Set or remove a user's quotas
+#[utoipa::path(patch, path = "/v1/users/{name}/quotas", params(Holder), request_body = QuotaChange,
+    responses((status = 204, description = "Changed.")))]
+async fn change_user_quotas(
+    session: Session,
+    Path(path): Path<Holder>,
+    Body(change, _): Body<QuotaChange>,
+) -> Result<StatusCode> {
+    session.access().set_quotas(PrincipalKind::User, path.name(), &change.pairs()).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// List an API key's quotas and their usage
+#[utoipa::path(get, path = "/v1/api-keys/{name}/quotas", params(Holder),
+    responses((status = 200, description = "Every quota, set or not.", body = TenantQuotas)))]
+async fn list_api_key_quotas(session: Session, Path(path): Path<Holder>) -> Result<Json<TenantQuotas>> {
+    Ok(Json(TenantQuotas { items: all(session.access().quotas(PrincipalKind::ApiKey, path.name()).await?) }))
+}
+
+/// Set or remove an API key's quotas
+#[utoipa::path(patch, path = "/v1/api-keys/{name}/quotas", params(Holder), request_body = QuotaChange,
+    responses((status = 204, description = "Changed.")))]
+async fn change_api_key_quotas(
+    session: Session,
+    Path(path): Path<Holder>,
+    Body(change, _): Body<QuotaChange>,
+) -> Result<StatusCode> {
+    session.access().set_quotas(PrincipalKind::ApiKey, path.name(), &change.pairs()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
