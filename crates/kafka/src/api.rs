@@ -10,8 +10,8 @@ use lockgate_wire::{OutFrame, proto};
 use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
-    acls, configs, consumer_protocol, epochs, fetch, group_admin, group_offsets, membership, metadata, offsets,
-    produce, replicas, sasl, scram_users, share, topic_admin, transactions, unsupported,
+    acls, client_quotas, configs, consumer_protocol, epochs, fetch, group_admin, group_offsets, membership, metadata,
+    offsets, produce, replicas, sasl, scram_users, share, topic_admin, transactions, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode, text};
@@ -61,6 +61,7 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::DescribeUserScramCredentials, 0, 0),
     (ApiKey::AlterUserScramCredentials, 0, 0),
     (ApiKey::DescribeClientQuotas, 0, 1),
+    (ApiKey::AlterClientQuotas, 0, 1),
     (ApiKey::DescribeLogDirs, 0, 4),
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
     (ApiKey::ConsumerGroupDescribe, 0, 1),
@@ -103,7 +104,11 @@ fn reads_view(api: ApiKey) -> bool {
 fn needs_current_view(api: ApiKey) -> bool {
     matches!(
         api,
-        ApiKey::DescribeConfigs | ApiKey::DescribeAcls | ApiKey::DeleteAcls | ApiKey::DescribeUserScramCredentials
+        ApiKey::DescribeConfigs
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::DescribeUserScramCredentials
     )
 }
 
@@ -226,7 +231,8 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::DeleteAcls => acls::delete(cx, request).await,
         ApiKey::DescribeUserScramCredentials => scram_users::describe(cx, request).await,
         ApiKey::AlterUserScramCredentials => scram_users::alter(cx, request).await,
-        ApiKey::DescribeClientQuotas => scram_users::describe_quotas(cx, request).await,
+        ApiKey::DescribeClientQuotas => client_quotas::describe(cx, request).await,
+        ApiKey::AlterClientQuotas => client_quotas::alter(cx, request).await,
         ApiKey::DescribeLogDirs => replicas::describe_log_dirs(cx, request).await,
         _ => unsupported::reject(api, request),
     }

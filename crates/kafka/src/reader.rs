@@ -37,7 +37,7 @@ impl Reader {
         Self { bytes, version: 0, is_flexible: false, items: 0, max_items: MAX_ITEMS }
     }
 
-    numbers!(i8: try_get_i8, i16: try_get_i16, i32: try_get_i32, i64: try_get_i64);
+    numbers!(i8: try_get_i8, i16: try_get_i16, i32: try_get_i32, i64: try_get_i64, f64: try_get_f64);
 
     pub(crate) fn remaining(&self) -> usize {
         self.bytes.len()

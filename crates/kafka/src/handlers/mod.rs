@@ -2,6 +2,7 @@
 
 pub(crate) mod acls;
 mod brokers;
+pub(crate) mod client_quotas;
 mod config_table;
 pub(crate) mod configs;
 pub(crate) mod consumer_protocol;

@@ -1,5 +1,6 @@
 //! Grants as Kafka's ACL operations. Admin tools request a login's own to decide which actions to offer.
 
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Action, Principal, TopicRights};
 use lockgate_wire::group::OFFSETS_TOPIC;
 use lockgate_wire::{TopicName, proto};
@@ -68,9 +69,27 @@ pub(super) struct Authorized {
 
 impl Authorized {
     pub(super) async fn load_if(cx: &Cx, is_requested: bool) -> Option<Self> {
-        let own: proto::WhoAmIOk = is_requested.then(|| cx.call(proto::WhoAmI {}))?.await.ok()?;
-        let namespace = topics::namespace(cx).await.ok()?;
-        Some(Self { principal: Principal::of_session(&own), namespace })
+        if is_requested { Self::load(cx).await.ok() } else { None }
+    }
+
+    pub(super) async fn load(cx: &Cx) -> Outcome<Self> {
+        let own: proto::WhoAmIOk = cx.call(proto::WhoAmI {}).await.map_err(Failure::of_cluster)?;
+        let namespace = topics::namespace(cx).await.map_err(Failure::of_cluster)?;
+        Ok(Self { principal: Principal::of_session(&own), namespace })
+    }
+
+    pub(super) fn check_manages_cluster(&self) -> Outcome<()> {
+        if self.principal.as_ref().is_none_or(|own| own.may_on_cluster(Action::Manage)) {
+            return Ok(());
+        }
+        Err(Failure::new(Code::ClusterAuthorizationFailed, "this needs the grant manage:cluster:*"))
+    }
+
+    /// Whether it may see the quotas of the user with this name.
+    pub(super) fn oversees_user(&self, name: &str) -> bool {
+        self.principal.as_ref().is_none_or(|own| {
+            own.may_on_cluster(Action::View) || tenant_of(name).is_some_and(|tenant| own.manages_tenant(tenant))
+        })
     }
 
     fn rights(&self, topic: &str) -> TopicRights {

@@ -3,11 +3,13 @@
 use lockgate_catalog::access::Principal;
 use lockgate_tasks::RetryPolicy;
 use lockgate_wire::error::Advice;
+use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, PrincipalKind};
+use lockgate_wire::typed::Request;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::context::Cx;
-use crate::errors::{Code, Failure, Outcome, confirmed};
+use crate::errors::{Code, Failure, NativeResult, Outcome, confirmed};
 
 /// How long one request repeats changes that the catalog leader has deferred, and how often.
 const RETRY: RetryPolicy = RetryPolicy::every(20, 10_000);
@@ -54,11 +56,20 @@ pub(super) fn retry_deadline(cx: &Cx) -> MonoTime {
 }
 
 /// The catalog leader defers a change that races with another one. Tools send many at once, and few of them retry.
-pub(super) async fn provision(cx: &Cx, change: &proto::ProvisionPrincipal, deadline: MonoTime) -> Outcome<()> {
-    let attempt = || cx.call::<_, proto::ProvisionPrincipalOk>(change.clone());
+pub(super) async fn submit<B: Into<Request> + Clone, A: Body>(
+    cx: &Cx,
+    change: &B,
+    deadline: MonoTime,
+) -> NativeResult<A> {
+    let attempt = || cx.call::<B, A>(change.clone());
     let is_deferred =
         |error: &Error| matches!(error.advice(), Advice::Retry | Advice::Redirect) && cx.clock.now() < deadline;
-    RETRY.run(&cx.clock, attempt, is_deferred).await.map(drop).map_err(|error| failure(error, &change.name))
+    RETRY.run(&cx.clock, attempt, is_deferred).await
+}
+
+pub(super) async fn provision(cx: &Cx, change: &proto::ProvisionPrincipal, deadline: MonoTime) -> Outcome<()> {
+    let provisioned = submit(cx, change, deadline).await;
+    provisioned.map(|proto::ProvisionPrincipalOk {}| ()).map_err(|error| failure(error, &change.name))
 }
 
 fn failure(error: Error, name: &str) -> Failure {

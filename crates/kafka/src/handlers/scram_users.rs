@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials, and the quota listing that Kafka's tools send with them.
+//! DescribeUserScramCredentials and AlterUserScramCredentials.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,11 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserSc
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use kafka_protocol::messages::{
-    AlterUserScramCredentialsResponse, DescribeClientQuotasResponse, DescribeUserScramCredentialsResponse,
-};
-use lockgate_catalog::access::{Action, Credential, ScramMechanism};
+use kafka_protocol::messages::{AlterUserScramCredentialsResponse, DescribeUserScramCredentialsResponse};
+use lockgate_catalog::access::{Credential, ScramMechanism};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, PrincipalKind};
 
-use super::operations::check_not_denied;
 use super::principals;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code, message};
@@ -147,12 +144,4 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
             .with_credential_infos(found.unwrap_or_default())
     });
     encode(&response.with_results(results.collect()), request.version)
-}
-
-/// Quotas belong to tenants, so no user, client id or address has one. `kafka-configs.sh` cannot describe a user
-/// without this API.
-pub(crate) async fn describe_quotas(cx: &Cx, request: &Reader) -> Result<Body> {
-    let outcome = check_not_denied(cx, Action::Inspect).await;
-    let response = DescribeClientQuotasResponse::default().with_error_code(code(&outcome));
-    encode(&response.with_error_message(message(&outcome)).with_entries(Some(Vec::new())), request.version)
 }

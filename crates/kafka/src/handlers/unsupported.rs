@@ -61,25 +61,8 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
             let topics = request.structs(|one| Ok(topic.clone().with_name(Some(topic_name(one.string()?)))))?;
             encode(&kafka::DescribeTopicPartitionsResponse::default().with_topics(topics), version)
         }
-        ApiKey::AlterClientQuotas => reject_quotas(request),
         _ => reject_partitions(api, request),
     }
-}
-
-/// A response with an error for each requested change.
-fn reject_quotas(request: &mut Reader) -> Result<Body> {
-    use kafka::alter_client_quotas_response::{EntityData, EntryData};
-    let why = reason(ApiKey::AlterClientQuotas);
-    let entries = request.structs(|entry| {
-        let entity = entry.structs(|one| {
-            Ok(EntityData::default()
-                .with_entity_type(text(one.string()?))
-                .with_entity_name(one.nullable_string()?.map(text)))
-        })?;
-        let _operations = entry.structs(|one| Ok((one.string()?, one.fixed(9)?)))?;
-        Ok(EntryData::default().with_entity(entity).with_error_code(ERROR).with_error_message(Some(text(&why))))
-    })?;
-    encode(&kafka::AlterClientQuotasResponse::default().with_entries(entries), request.version)
 }
 
 /// Topics with plain arrays of partition numbers.
