@@ -14,6 +14,7 @@ const SECRET: [&str; 7] = [
 /// Enums and oneofs that may gain variants.
 const OPEN_ENUMS: &[&str] = &[
     ".lockgate.AmqpListing",
+    ".lockgate.AssignAction",
     ".lockgate.Assignor",
     ".lockgate.CacheFault",
     ".lockgate.ChannelKind",
@@ -59,6 +60,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.message_attribute(".lockgate.ClientDetails", "#[derive(Eq, Hash)]");
     config.message_attribute(".lockgate.ConnectionSummary", "#[derive(Eq, Hash)]");
     config.message_attribute(".lockgate.Principal", "#[derive(Eq, Hash)]");
+    config.message_attribute(".lockgate.AddPartitions", "#[derive(Eq, Hash)]");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

@@ -6,6 +6,7 @@ mod archive;
 mod backend;
 mod cluster;
 mod growth;
+mod manual;
 mod membership;
 mod movement;
 mod producer;

@@ -138,8 +138,8 @@ impl Catalog {
             Command::ChangeAmqp { change, .. } => self.change_amqp(change),
             Command::RestoreAmqp { definitions, .. } => Ok(self.restore_amqp(definitions)),
             Command::DeleteTopic { name, .. } => self.delete_topic(name),
-            Command::AddPartitions { name, partitions, placement, .. } => {
-                self.add_partitions(name, *partitions, placement)
+            Command::AddPartitions { name, partitions, placement, is_manual, .. } => {
+                self.add_partitions(name, *partitions, placement, *is_manual)
             }
             Command::OpenPartitions { topic, version, fences, .. } => self.open_partitions(*topic, *version, fences),
             Command::ReplaceReplica { partition: CATALOG, replica, .. } => self.replace_catalog_replica(*replica),

@@ -8,6 +8,7 @@ use prost::{Message, Oneof};
 
 use crate::archive::BackupChange;
 use crate::command::{Endpoints, restore_listeners, store_listeners};
+use crate::manual::AssignmentChange;
 use crate::movement::MoveReason;
 use crate::node::{NodeIntent, NodeProfile, NodeState};
 use crate::{Assignment, ClusterView, NodeView};
@@ -61,11 +62,14 @@ pub enum ClusterChange {
     /// A step of a backup or a restore.
     #[prost(message, tag = "15")]
     Backup(BackupChange),
+    /// The operator places partitions, or undoes that. Requires [`LEVEL_1`](crate::features::LEVEL_1).
+    #[prost(message, tag = "16")]
+    Assign(AssignmentChange),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredChange {
-    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub(crate) change: Option<ClusterChange>,
 }
 
@@ -183,7 +187,7 @@ pub enum Step {
     /// Removes the new replica of a move that is still copying.
     #[prost(message, tag = "6")]
     Cancel(()),
-    /// Makes this node the preferred leader.
+    /// Makes this node the preferred leader. If it is that already, it takes over without the usual delay.
     #[prost(uint32, tag = "7")]
     Prefer(u32),
     /// Continues with the replica on this node alone.

@@ -80,6 +80,8 @@ pub enum Command {
         settings: BTreeMap<String, String>,
         /// The nodes of each partition, the preferred leader first.
         placement: Vec<Vec<NodeId>>,
+        /// Whether the operator has chosen them. Requires [`LEVEL_1`](crate::features::LEVEL_1).
+        is_manual: bool,
         /// When it was decided.
         time: WallMs,
     },
@@ -130,6 +132,8 @@ pub enum Command {
         partitions: u32,
         /// The nodes of each new partition, the preferred leader first.
         placement: Vec<Vec<NodeId>>,
+        /// Whether the operator has chosen them. Requires [`LEVEL_1`](crate::features::LEVEL_1).
+        is_manual: bool,
         /// When it was decided.
         time: WallMs,
     },

@@ -23,6 +23,7 @@ mod id_ranges;
 mod ids;
 pub mod limits;
 pub mod load;
+pub mod manual;
 pub mod movement;
 pub mod node;
 mod paged_map;

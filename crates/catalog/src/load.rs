@@ -22,7 +22,7 @@ pub struct Load {
 pub(crate) struct Loads {
     /// Nodes without replicas have no entry.
     by_node: BTreeMap<NodeId, Load>,
-    /// Partitions that have a move in flight, or a replica count other than their replication factor.
+    /// Partitions that have a move or a reassignment in flight, or a replica count other than their replication factor.
     pub(crate) unsettled: usize,
 }
 
@@ -47,7 +47,9 @@ impl Loads {
 
     fn count(&mut self, assignment: &Assignment, replication_factor: u32, sign: isize) {
         let add = |count: &mut usize, applies: bool| *count = count.strict_add_signed(sign * isize::from(applies));
-        let is_settled = assignment.movement.is_none() && assignment.replicas.len() == replication_factor as usize;
+        let is_settled = assignment.movement.is_none()
+            && assignment.reassignment().is_none()
+            && assignment.replicas.len() == assignment.replication_factor(replication_factor) as usize;
         add(&mut self.unsettled, !is_settled);
         let leader = final_leader(assignment);
         for placed in &assignment.replicas {

@@ -54,7 +54,7 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
         extend(view, name.as_str(), config.as_ref().ok(), &[], partitions, replication_factor).map_err(exists)?;
     let settings = config.map_err(exists)?.canonical(settings);
     let name = name.to_string();
-    Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
+    Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time, is_manual: false })
 }
 
 /// The command that creates a declared queue's topic, with these settings.
@@ -109,7 +109,7 @@ pub fn create_groups_topic(view: &ClusterView, shards: u32, time: WallMs) -> Res
         placed => placed?,
     };
     let (name, settings) = (GROUPS_TOPIC.to_owned(), BTreeMap::new());
-    Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
+    Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time, is_manual: false })
 }
 
 /// The command that creates, changes or deletes a work group.
@@ -150,7 +150,7 @@ pub fn add_partitions(view: &ClusterView, name: &str, partitions: u32, time: Wal
     check_growth(topic, partitions)?;
     let placement =
         extend(view, name.as_str(), Some(&topic.config), &topic.partitions, partitions, topic.replication_factor)?;
-    Ok(Command::AddPartitions { name: name.to_string(), partitions, placement, time })
+    Ok(Command::AddPartitions { name: name.to_string(), partitions, placement, time, is_manual: false })
 }
 
 /// The command that deletes the topic.

@@ -1,7 +1,9 @@
 //! Placement as a pure function: from a view and what the controller observes, to the next steps for partitions.
 //!
-//! The passes run in the order of their priority: required moves, leader preferences, filling disks, replica counts,
-//! sizes, leader traffic and leader counts. No pass undoes what an earlier one needs. Nodes that are down, drained or
+//! The passes run in the order of their priority: required moves, reassignments, leader preferences, filling disks,
+//! replica counts, sizes, leader traffic and leader counts.
+//!
+//! No pass undoes what an earlier one needs. Nodes that are down, drained or
 //! impaired for a while are left out of balancing, and keep what they have.
 
 mod affinity;
@@ -12,6 +14,7 @@ mod index;
 mod leaders;
 mod manual;
 pub(crate) mod nodes;
+mod reassignment;
 mod repair;
 mod replicas;
 mod sizes;
@@ -109,6 +112,7 @@ pub fn plan(view: &ClusterView, policy: &Policy, observations: &Observations) ->
     draft.plan.has_work = policy.balances && usage.is_partial;
     // These moves change the loads, so balancing waits until all of them have started.
     let mut is_waiting = repair::plan(&mut draft, share);
+    is_waiting |= reassignment::plan(&mut draft);
     is_waiting |= affinity::plan(&mut draft);
     is_waiting |= balances && evacuation::plan(&mut draft);
     if !is_waiting && evens(&draft.nodes, |load| load.replicas) {

@@ -12,6 +12,7 @@ use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, 
 use crate::amqp::{Definitions, QueueDeclaration};
 use crate::archive::Backups;
 use crate::load::{Load, Loads};
+use crate::manual::ManualPlacement;
 use crate::movement::{Move, Recovery};
 use crate::node::{Membership, NodeProfile, RemovedNode};
 use crate::paged_map::PagedMap;
@@ -217,6 +218,8 @@ pub struct Assignment {
     pub recovery: Option<Recovery>,
     /// Until then balancing does not move its replicas, because the operator has moved one.
     pub pinned_until: Option<WallMs>,
+    /// Set if the operator has chosen its nodes. Balancing then moves neither its replicas nor its leader.
+    pub manual: Option<Box<ManualPlacement>>,
 }
 
 /// One replica of a partition.

@@ -16,7 +16,7 @@ use super::follower::diverged;
 use super::membership::advance_replacement;
 use super::planner::Planner;
 use super::view_lease::Witness;
-use super::{Context, Metadata, operations, report};
+use super::{Context, Metadata, assignments, operations, report};
 
 impl Metadata {
     /// Handles a peer's heartbeat or poll, or the response to one of this node's.
@@ -234,6 +234,7 @@ impl Metadata {
             ClusterRequest::ChangeReplication(request) => operations::change_replication(&view, &request),
             ClusterRequest::CancelMoves(request) => operations::cancel_moves(&view, &request),
             ClusterRequest::MoveReplica(request) => operations::move_replica(cx.env, &view, planner, &request),
+            ClusterRequest::AssignReplicas(request) => assignments::assign(&view, |id| cx.leaders.of(id), &request),
             ClusterRequest::RecoverPartition(request) => {
                 let reports = planner.map(|planner| planner.liveness.leaderless(cx.env.now.mono, &view));
                 let seen = planner.map(|planner| planner.liveness.observations(cx.env, &view));

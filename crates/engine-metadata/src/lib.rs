@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "only the engine's own crates use this one")]
 
+mod assignments;
 mod backups;
 mod bootstrap;
 mod clone;

@@ -244,6 +244,7 @@ mod tests {
             movement: None,
             recovery: None,
             pinned_until: None,
+            manual: None,
         };
         let mut view = ClusterView::default();
         view.epoch = 1;

@@ -30,7 +30,7 @@ pub(super) fn change_node(view: &ClusterView, request: proto::ChangeNode) -> Pla
     if intent == NodeIntent::Remove && view.lasting_brokers().any(|broker| broker == node) {
         let remaining = view.lasting_brokers().count() - 1;
         let is_resized = |topic: &TopicView| topic.is_system() || topic.owner().is_some();
-        let needs = |topic: &TopicView| if is_resized(topic) { 1 } else { topic.replication_factor as usize };
+        let needs = |topic: &TopicView| if is_resized(topic) { 1 } else { topic.max_replicas() as usize };
         if let Some(topic) = view.topics().find(|topic| needs(topic) > remaining) {
             return Err(invalid(format!(
                 "node {node} cannot be removed: topic {} needs {} brokers, and {remaining} would remain; add a broker, \
@@ -76,7 +76,8 @@ pub(super) fn change_replication(view: &ClusterView, request: &proto::ChangeRepl
         check_required(view, &topic.config, wanted)?;
     }
     let change = ClusterChange::Replication(ReplicationChange { topic: topic.id.0, replication_factor: wanted });
-    Ok(((wanted != topic.replication_factor).then_some(change), proto::ChangeReplicationOk {}.into()))
+    let is_assigned = topic.partitions.iter().any(|one| one.manual.is_some());
+    Ok(((wanted != topic.replication_factor || is_assigned).then_some(change), proto::ChangeReplicationOk {}.into()))
 }
 
 pub(super) fn move_replica(
@@ -164,7 +165,7 @@ fn empty_replica_node(view: &ClusterView, seen: &Observations, lost: &Assignment
     })
 }
 
-fn find_partition<'a>(view: &'a ClusterView, topic: &str, partition: u32) -> Result<&'a Assignment, Error> {
+pub(super) fn find_partition<'a>(view: &'a ClusterView, topic: &str, partition: u32) -> Result<&'a Assignment, Error> {
     let topic = find_topic(view, topic)?;
     topic.partitions.get(partition as usize).map(|assignment| &**assignment).ok_or_else(|| {
         let message = format!("topic {} has no partition {partition}; it has {}", topic.name, topic.partitions.len());

@@ -61,8 +61,10 @@ pub(super) fn describe(
         let leader =
             leader.or_else(|| cx.detours.leader_of(cx.leaders, assignment.partition)).filter(|_| stalled.is_none());
         count(&mut nodes, assignment, leader);
-        all.under_replicated +=
-            u32::from(complete_replicas(assignment, is_running) < topic.replication_factor as usize);
+        all.under_replicated += u32::from(
+            complete_replicas(assignment, is_running)
+                < assignment.replication_factor(topic.replication_factor) as usize,
+        );
         all.leaderless += u32::from(leader.is_none());
         // An expansion records no time. A partition that stays leaderless on running nodes is reported as stalled.
         let is_added = topic.growths.last().is_some_and(|growth| assignment.partition.partition >= growth.before);

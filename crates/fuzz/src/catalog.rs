@@ -76,6 +76,7 @@ fn seed_commands() -> Vec<Command> {
         settings: settings.clone(),
         placement: vec![vec![node]; partitions as usize],
         time,
+        is_manual: false,
     };
     let cluster = |change| Command::ChangeCluster { change, time };
     let register = |id: u8| {
@@ -92,7 +93,7 @@ fn seed_commands() -> Vec<Command> {
         create("a", 2),
         Command::AllocateProducerIds { count: 1000, time },
         Command::ChangeSettings { set: settings.clone(), if_version: None, time },
-        Command::AddPartitions { name: "a".into(), partitions: 3, placement: vec![vec![node]], time },
+        Command::AddPartitions { name: "a".into(), partitions: 3, placement: vec![vec![node]], time, is_manual: false },
         Command::OpenPartitions { topic: TopicId(3), version: 2, fences: vec![Offset(7), Offset(0)], time },
         Command::FinalizeFeatures { features: 1, defaults_version: 0, time },
         Command::RegisterNode {

@@ -51,7 +51,7 @@ bodies! {
     ChangeCertificateRule, ChangeCertificateRuleOk,
     ListCertificateRules, ListCertificateRulesOk,
     DescribeCluster, DescribeClusterOk, ChangeNode, ChangeNodeOk, ChangeReplication, ChangeReplicationOk,
-    MoveReplica, MoveReplicaOk,
+    MoveReplica, MoveReplicaOk, AssignReplicas, AssignReplicasOk,
     CancelMoves, CancelMovesOk, RecoverPartition, RecoverPartitionOk, RecoverCatalog, RecoverCatalogOk,
     ExportCatalog, ExportCatalogOk, ImportCatalog, ImportCatalogOk,
     NodeHeartbeat, NodeHeartbeatOk, WatchCatalog, WatchCatalogOk,

@@ -264,6 +264,8 @@ ops! {
     ReadActivity = 203,
     /// Closes a client's connection on any node.
     CloseConnection = 204,
+    /// Places partitions on the given nodes, or undoes that.
+    AssignReplicas = 205,
     /// Opens a connection between two nodes.
     PeerHello = 224,
     /// Proves that the connecting node belongs to the cluster.

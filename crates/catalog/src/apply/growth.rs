@@ -15,6 +15,7 @@ impl Catalog {
         name: &str,
         partitions: u32,
         placement: &[Vec<NodeId>],
+        is_manual: bool,
     ) -> Result<Outcome, Error> {
         let topic = find(&self.view, &TopicName::parse(name)?)?.clone();
         check_growth(&topic, partitions)?;
@@ -26,7 +27,7 @@ impl Catalog {
         let mut ids = self.ids;
         let mut grown = TopicView::clone(&topic);
         for (partition, nodes) in (before..).zip(placement) {
-            grown.partitions.push(assign(&mut ids, PartitionId { topic: topic.id, partition }, nodes)?);
+            grown.partitions.push(assign(&mut ids, PartitionId { topic: topic.id, partition }, nodes, is_manual)?);
         }
         self.ids = ids;
         grown.growths.push(Growth { version: topic.partitioning_version + 1, before, fences: Vec::new() });

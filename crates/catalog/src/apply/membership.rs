@@ -40,6 +40,7 @@ impl Catalog {
             ClusterChange::Demote(node) => self.demote(NodeId(*node)),
             ClusterChange::Delete(node) => self.delete_node(NodeId(*node), time),
             ClusterChange::Partitions(all) => self.change_partitions(&all.changes, time),
+            ClusterChange::Assign(change) => self.change_assignments(change),
             ClusterChange::Replication(change) => self.change_replication(*change),
             ClusterChange::RecoverCatalog(node) => self.recover(NodeId(*node)),
             ClusterChange::Activate(tenure) => {

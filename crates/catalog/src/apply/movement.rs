@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Error, ErrorKind, Generation, NodeId, Offset, ReplicaId, TopicId, WallMs};
 
+use super::manual::{adopt_replication_factor, complete, release};
 use super::membership::invalid;
 use crate::change::{PartitionChange, ReplicationChange, StartMove, Step};
 use crate::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR, PIN_MS};
@@ -66,7 +67,10 @@ impl Catalog {
             let message = "the partition has changed meanwhile; check `lockgate cluster status` and retry";
             return Err(Error::new(ErrorKind::VersionMismatch, message));
         }
-        topics.into_values().for_each(|topic| self.view.put_topic(topic));
+        for mut topic in topics.into_values() {
+            adopt_replication_factor(&mut topic);
+            self.view.put_topic(topic);
+        }
         Ok(())
     }
 
@@ -93,6 +97,7 @@ impl Catalog {
                 self.continue_alone(&mut next, node, replica, Some(current.generation.0));
             }
         }
+        complete(&mut next);
         self.forget_first_leader(&mut next);
         Some(next)
     }
@@ -138,7 +143,16 @@ impl Catalog {
         let missing = || Error::new(ErrorKind::TopicNotFound, format!("topic {id} was deleted"));
         let topic = self.view.topic(TopicId(id)).ok_or_else(missing)?;
         check_counts(1, replication_factor)?;
-        self.view.put_topic(TopicView { replication_factor, version: self.applied.0, ..TopicView::clone(topic) });
+        let mut topic = TopicView { replication_factor, version: self.applied.0, ..TopicView::clone(topic) };
+        let differs = |one: &Assignment| match one.reassignment() {
+            Some(reassignment) => reassignment.target.len() != replication_factor as usize,
+            None => one.replication_factor(replication_factor) != replication_factor,
+        };
+        for assignment in topic.partitions.iter_mut().filter(|one| differs(one)).map(Arc::make_mut) {
+            release(assignment);
+            assignment.generation = Generation(assignment.generation.0 + 1);
+        }
+        self.view.put_topic(topic);
         Ok(())
     }
 }

@@ -9,13 +9,15 @@ use lockgate_wire::{Error, ErrorKind, Generation, NodeId, PartitionId};
 use crate::access::quota;
 use crate::ids::Ids;
 use crate::limits::{MAX_PARTITIONS, MAX_TOPICS};
+use crate::manual::ManualPlacement;
 use crate::settings::{self, TopicConfig, TopicLimits};
 use crate::{Assignment, Catalog, ClusterView, Command, Outcome, ReplicaPlacement, TopicView, placement, work_group};
 
 impl Catalog {
     /// Takes the whole command: it has as many parts as a topic.
     pub(crate) fn create_topic(&mut self, command: &Command) -> Result<Outcome, Error> {
-        let Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time } = command
+        let Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, is_manual, .. } =
+            command
         else {
             unreachable!("dispatched by its kind");
         };
@@ -33,7 +35,7 @@ impl Catalog {
         let id = ids.topic()?;
         let assigned = (0..).zip(placement).map(|(partition, nodes)| {
             let partition = PartitionId { topic: id, partition };
-            assign(&mut ids, partition, nodes)
+            assign(&mut ids, partition, nodes, *is_manual)
         });
         let partitions = assigned.collect::<Result<_, _>>()?;
         self.ids = ids;
@@ -45,7 +47,7 @@ impl Catalog {
             partitioning_version: 1,
             version: self.applied.0,
             replication_factor: *replication_factor,
-            created: *time,
+            created: command.time(),
             partitions,
             growths: Vec::new(),
             work_groups: work_group::initial(),
@@ -117,7 +119,12 @@ pub(crate) fn find<'a>(view: &'a ClusterView, name: &TopicName) -> Result<&'a Ar
 }
 
 /// A new partition's first assignment.
-pub(super) fn assign(ids: &mut Ids, partition: PartitionId, nodes: &[NodeId]) -> Result<Arc<Assignment>, Error> {
+pub(super) fn assign(
+    ids: &mut Ids,
+    partition: PartitionId,
+    nodes: &[NodeId],
+    is_manual: bool,
+) -> Result<Arc<Assignment>, Error> {
     let group = ids.group()?;
     let replicas = nodes
         .iter()
@@ -137,6 +144,7 @@ pub(super) fn assign(ids: &mut Ids, partition: PartitionId, nodes: &[NodeId]) ->
         movement: None,
         recovery: None,
         pinned_until: None,
+        manual: is_manual.then(|| Box::new(ManualPlacement { replicas: nodes.len() as u32, reassignment: None })),
     }))
 }
 

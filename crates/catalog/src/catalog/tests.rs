@@ -58,6 +58,7 @@ fn create(name: &str, partitions: u32) -> Command {
         settings: BTreeMap::new(),
         placement: vec![vec![NodeId(1)]; partitions as usize],
         time: WallMs(5),
+        is_manual: false,
     }
 }
 

@@ -30,10 +30,20 @@ impl Command {
             Self::FinalizeFeatures { features, defaults_version, .. } => {
                 Change::FinalizeFeatures(FinalizeFeatures { features, defaults_version })
             }
-            Self::CreateTopic { name, kind, partitions, replication_factor, settings, placement, .. } => {
+            Self::CreateTopic {
+                name, kind, partitions, replication_factor, settings, placement, is_manual, ..
+            } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
                 let kind = kind as i32;
-                Change::CreateTopic(CreateTopic { name, kind, partitions, replication_factor, settings, placement })
+                Change::CreateTopic(CreateTopic {
+                    name,
+                    kind,
+                    partitions,
+                    replication_factor,
+                    settings,
+                    placement,
+                    is_manual,
+                })
             }
             Self::AlterTopic { name, set, if_version, .. } => Change::AlterTopic(AlterTopic { name, set, if_version }),
             Self::ChangeWorkGroup { change, .. } => Change::WorkGroup(change),
@@ -42,9 +52,9 @@ impl Command {
             Self::ChangeCluster { change, .. } => Change::Cluster(StoredChange { change: Some(change) }),
             Self::ChangeTenancy { change, .. } => Change::Tenancy(StoredTenancyChange { change: Some(change) }),
             Self::DeleteTopic { name, .. } => Change::DeleteTopic(DeleteTopic { name }),
-            Self::AddPartitions { name, partitions, placement, .. } => {
+            Self::AddPartitions { name, partitions, placement, is_manual, .. } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
-                Change::AddPartitions(AddPartitions { name, partitions, placement })
+                Change::AddPartitions(AddPartitions { name, partitions, placement, is_manual })
             }
             Self::OpenPartitions { topic, version, fences, .. } => {
                 let fences = fences.into_iter().map(|fence| fence.0).collect();
@@ -91,10 +101,18 @@ impl Command {
             Change::FinalizeFeatures(FinalizeFeatures { features, defaults_version }) => {
                 Self::FinalizeFeatures { features, defaults_version, time }
             }
-            Change::CreateTopic(CreateTopic { name, kind, partitions, replication_factor, settings, placement }) => {
+            Change::CreateTopic(CreateTopic {
+                name,
+                kind,
+                partitions,
+                replication_factor,
+                settings,
+                placement,
+                is_manual,
+            }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
                 let kind = topic_kind(kind)?;
-                Self::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time }
+                Self::CreateTopic { name, kind, partitions, replication_factor, settings, placement, is_manual, time }
             }
             Change::AlterTopic(AlterTopic { name, set, if_version }) => {
                 Self::AlterTopic { name, set, if_version, time }
@@ -113,9 +131,9 @@ impl Command {
                 Self::ChangeTenancy { change: change.ok_or(CatalogError::UnknownCommand)?, time }
             }
             Change::DeleteTopic(DeleteTopic { name }) => Self::DeleteTopic { name, time },
-            Change::AddPartitions(AddPartitions { name, partitions, placement }) => {
+            Change::AddPartitions(AddPartitions { name, partitions, placement, is_manual }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
-                Self::AddPartitions { name, partitions, placement, time }
+                Self::AddPartitions { name, partitions, placement, is_manual, time }
             }
             Change::OpenPartitions(OpenPartitions { topic, version, fences }) => {
                 let fences = fences.into_iter().map(Offset).collect();
@@ -287,6 +305,8 @@ struct CreateTopic {
     settings: BTreeMap<String, String>,
     #[prost(message, repeated, tag = "6")]
     placement: Vec<Nodes>,
+    #[prost(bool, tag = "7")]
+    is_manual: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -397,6 +417,8 @@ struct AddPartitions {
     partitions: u32,
     #[prost(message, repeated, tag = "3")]
     placement: Vec<Nodes>,
+    #[prost(bool, tag = "4")]
+    is_manual: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -431,6 +453,7 @@ mod tests {
             settings: [("fsync".to_string(), "always".to_string())].into(),
             placement: vec![vec![NodeId(1), NodeId(300)]],
             time: WallMs(5),
+            is_manual: false,
         };
         let expected = b"\x08\x05\x1a\x21\x0a\x01a\x10\x01\x18\x01\x20\x02\x2a\x0f\x0a\x05fsync\x12\x06always\x32\x05\x0a\x03\x01\xac\x02";
         assert_eq!(&command.encode()[..], expected);

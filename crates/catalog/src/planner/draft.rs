@@ -39,7 +39,7 @@ pub(super) struct Partition<'a> {
     pub(super) config: &'a TopicConfig,
     pub(super) size_bytes: u64,
     pub(super) bytes_per_second: u64,
-    /// The operator has moved it lately.
+    /// The operator has chosen its nodes, or has moved it lately.
     pub(super) is_pinned: bool,
     rule: usize,
     members: Range<usize>,
@@ -93,7 +93,7 @@ impl<'a> Draft<'a> {
     }
 
     fn add(&mut self, assignment: &'a Assignment, topic: Range<usize>, of: &'a TopicView, rule: usize) {
-        let replication_factor = of.replication_factor as usize;
+        let replication_factor = assignment.replication_factor(of.replication_factor) as usize;
         let PartitionUsage { size_bytes, bytes_per_second } = self.observations.usage.of(assignment.partition);
         let (first, removing) = (self.members.len(), assignment.movement.and_then(|movement| movement.removing));
         let (mut running, mut voting) = (0, 0);
@@ -130,7 +130,8 @@ impl<'a> Draft<'a> {
             config: &of.config,
             size_bytes,
             bytes_per_second,
-            is_pinned: assignment.pinned_until.is_some_and(|until| self.observations.time < until),
+            is_pinned: assignment.manual.is_some()
+                || assignment.pinned_until.is_some_and(|until| self.observations.time < until),
             rule,
             members,
         };
@@ -200,7 +201,9 @@ impl<'a> Draft<'a> {
     /// Whether balancing may make this member the preferred leader.
     pub(super) fn may_lead(&self, partition: usize, to: usize) -> bool {
         let state = &self.partitions[partition];
-        state.availability == Availability::Free && self.fit(partition, to) >= self.needed_fit(partition, state.leader)
+        state.availability == Availability::Free
+            && state.assignment.manual.is_none()
+            && self.fit(partition, to) >= self.needed_fit(partition, state.leader)
     }
 
     /// Whether a node may take part in the two moves of an exchange, once its other moves have completed.

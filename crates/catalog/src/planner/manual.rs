@@ -21,7 +21,7 @@ pub fn check_move(
     let at =
         draft.partitions.iter().position(|state| state.assignment.partition == partition).ok_or("it was deleted")?;
     let (state, assignment) = (&draft.partitions[at], draft.partitions[at].assignment);
-    if assignment.movement.is_some() || assignment.joining.is_some() {
+    if assignment.movement.is_some() || assignment.joining.is_some() || assignment.reassignment().is_some() {
         return Err("one of its replicas is being moved or rebuilt; retry when that has completed".into());
     }
     if assignment.replica_on(from).is_none() || assignment.replica_on(to).is_some() {

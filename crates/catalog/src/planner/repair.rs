@@ -96,6 +96,7 @@ impl Repair<'_, '_> {
 
     fn need(&self, partition: usize, zones_matter: bool) -> Option<Need> {
         let (members, wanted) = (self.draft.members(partition), self.draft.partitions[partition].replication_factor);
+        let assignment = self.draft.partitions[partition].assignment;
         let evicted = members.iter().filter_map(|node| self.draft.eviction(partition, *node)).map(|why| match why {
             MoveReason::NodeFailure => Need::NodeFailure,
             MoveReason::Constraint => Need::Constraint,
@@ -105,10 +106,11 @@ impl Repair<'_, '_> {
             Some(Need::TooFew)
         } else if let Some(need) = evicted.min() {
             Some(need)
-        } else if members.len() > wanted {
+        } else if members.len() > wanted && assignment.reassignment().is_none() {
             Some(Need::TooMany)
         } else {
-            (zones_matter && self.crowded_source(partition).is_some()).then_some(Need::Zones)
+            (zones_matter && assignment.manual.is_none() && self.crowded_source(partition).is_some())
+                .then_some(Need::Zones)
         }
     }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use lockgate_wire::{Generation, GroupId, NodeId, PartitionId, ReplicaId, WallMs};
 use prost::Message;
 
-use crate::limits::MAX_ID;
+use crate::limits::{MAX_ID, MAX_REPLICATION_FACTOR};
+use crate::manual::{ManualPlacement, check_list};
 use crate::movement::{Move, Recovery};
 use crate::{Assignment, CatalogError, ClusterView, ReplicaPlacement};
 
@@ -33,6 +34,8 @@ pub(super) struct StoredAssignment {
     /// 0 while the first founder is among the replicas.
     #[prost(uint32, tag = "10")]
     first_leader: u32,
+    #[prost(message, optional, tag = "11")]
+    manual: Option<ManualPlacement>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -56,6 +59,7 @@ impl From<&Assignment> for StoredAssignment {
             movement: assignment.movement,
             recovery: assignment.recovery,
             pinned_until_ms: assignment.pinned_until.map(|time| time.0),
+            manual: assignment.manual.as_deref().cloned(),
             group: assignment.group.0,
             generation: assignment.generation.0,
             replicas: assignment.replicas.iter().map(stored).collect(),
@@ -74,7 +78,11 @@ impl StoredAssignment {
             let is_leader_leaving = adding.is_none() && removing == preferred.map(|placed| placed.replica);
             adding.into_iter().chain(removing).all(has) && adding != removing && nodes.len() > 1 && !is_leader_leaving
         });
-        let is_valid = known && has_moved && self.generation <= MAX_ID;
+        let is_placed = self.manual.as_ref().is_none_or(|ManualPlacement { replicas, reassignment }| {
+            let mut lists = reassignment.iter().flat_map(|one| [&one.target, &one.before]);
+            (1..=MAX_REPLICATION_FACTOR).contains(replicas) && lists.all(|nodes| check_list(nodes).is_ok())
+        });
+        let is_valid = known && has_moved && is_placed && self.generation <= MAX_ID;
         if nodes.len() != self.replicas.len() || !is_valid || !nodes.contains(&self.preferred_leader) {
             return Err(CatalogError::invalid("assignment", format_args!("of partition {partition}")));
         }
@@ -97,6 +105,7 @@ impl StoredAssignment {
             movement: self.movement,
             recovery: self.recovery,
             pinned_until: self.pinned_until_ms.map(WallMs),
+            manual: self.manual.map(Box::new),
             preferred_leader: NodeId(self.preferred_leader),
         })
     }

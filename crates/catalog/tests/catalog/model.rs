@@ -234,7 +234,7 @@ fn commands() -> impl Strategy<Value = Command> {
     let kind = prop_oneof![Just(TopicKind::Stream), Just(TopicKind::Queue), Just(TopicKind::Cache)];
     let create = (names(), kind, placements(), settings()).prop_map(move |(name, kind, placed, settings)| {
         let (partitions, replication_factor, placement) = placed;
-        Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time }
+        Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time, is_manual: false }
     });
     let alter = (names(), settings(), proptest::option::of(0..80_u64))
         .prop_map(move |(name, set, if_version)| Command::AlterTopic { name, set, if_version, time });
@@ -246,6 +246,7 @@ fn commands() -> impl Strategy<Value = Command> {
         partitions,
         placement: vec![vec![NodeId(1)]; added],
         time,
+        is_manual: false,
     });
     let open = (1..6_u64, 1..4_u32, proptest::collection::vec((0..9_u64).prop_map(Offset), 0..4)).prop_map(
         move |(topic, version, fences)| Command::OpenPartitions { topic: TopicId(topic), version, fences, time },

@@ -286,6 +286,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         ManageCluster: ReplaceNode -> ReplaceNodeOk { node_id: 9, };
         ManageCluster: CancelMoves -> CancelMovesOk {};
         ManageCluster: MoveReplica -> MoveReplicaOk {};
+        ManageCluster: AssignReplicas -> AssignReplicasOk {};
         ManageCluster: RecoverPartition -> RecoverPartitionOk { topic: missing(), };
         ManageCluster: RecoverCatalog -> RecoverCatalogOk { dry_run: true, };
         ViewCluster: Backup -> BackupOk {};

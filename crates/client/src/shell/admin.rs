@@ -75,6 +75,7 @@ impl Admin {
             partitions: spec.partitions,
             replication_factor: spec.replication_factor,
             settings: spec.settings,
+            ..Default::default()
         };
         let ok: proto::CreateTopicOk = self.client.call(&create, Resend::Never).await?;
         Ok(TopicId(ok.topic_id))
@@ -204,7 +205,7 @@ impl Admin {
     /// [`ClientError::Refused`] with the kind `invalid_request` if the count does not increase or exceeds the limit;
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
     pub async fn add_partitions(&self, name: &str, partitions: u32) -> Result<u32, ClientError> {
-        let add = proto::AddPartitions { name: name.to_owned(), partitions };
+        let add = proto::AddPartitions { name: name.to_owned(), partitions, ..Default::default() };
         let ok: proto::AddPartitionsOk = self.client.call(&add, Resend::Never).await?;
         Ok(ok.partitioning_version)
     }

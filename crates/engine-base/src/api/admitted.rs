@@ -363,10 +363,7 @@ pub enum ControllerRequest {
     DeleteTopic {
         name: String,
     },
-    AddPartitions {
-        name: String,
-        partitions: u32,
-    },
+    AddPartitions(proto::AddPartitions),
     AlterTopic {
         name: String,
         set: BTreeMap<String, String>,
@@ -403,6 +400,7 @@ pub enum ClusterRequest {
     ChangeReplication(proto::ChangeReplication),
     CancelMoves(proto::CancelMoves),
     MoveReplica(proto::MoveReplica),
+    AssignReplicas(proto::AssignReplicas),
     RecoverPartition(proto::RecoverPartition),
     RecoverCatalog(proto::RecoverCatalog),
     ExportCatalog,
@@ -412,7 +410,7 @@ pub enum ClusterRequest {
 impl ControllerRequest {
     /// Whether it may create partitions.
     pub fn places_replicas(&self) -> bool {
-        matches!(self, Self::OpenGroups | Self::CreateTopic(_) | Self::AddPartitions { .. })
+        matches!(self, Self::OpenGroups | Self::CreateTopic(_) | Self::AddPartitions(_))
             || matches!(self, Self::Amqp(change) if change.declares_queue())
     }
 

@@ -111,6 +111,7 @@ impl Properties {
             | Request::ChangeReplication(_)
             | Request::CancelMoves(_)
             | Request::MoveReplica(_)
+            | Request::AssignReplicas(_)
             | Request::RecoverPartition(_)
             | Request::ExportCatalog(_)
             | Request::ChangeTenant(_)

@@ -17,10 +17,7 @@ impl ControllerRequest {
         let (op, body) = match self {
             Self::CreateTopic(topic) => (Op::CreateTopic, topic.encode_to_vec()),
             Self::DeleteTopic { name } => (Op::DeleteTopic, proto::DeleteTopic { name: name.clone() }.encode_to_vec()),
-            Self::AddPartitions { name, partitions } => {
-                let body = proto::AddPartitions { name: name.clone(), partitions: *partitions };
-                (Op::AddPartitions, body.encode_to_vec())
-            }
+            Self::AddPartitions(body) => (Op::AddPartitions, body.encode_to_vec()),
             Self::AlterTopic { name, set, if_version } => {
                 let body = proto::AlterTopic { name: name.clone(), set: set.clone(), if_version: *if_version };
                 (Op::AlterTopic, body.encode_to_vec())
@@ -36,6 +33,7 @@ impl ControllerRequest {
             Self::Cluster(ClusterRequest::ChangeReplication(body)) => (Op::ChangeReplication, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::CancelMoves(body)) => (Op::CancelMoves, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::MoveReplica(body)) => (Op::MoveReplica, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::AssignReplicas(body)) => (Op::AssignReplicas, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverPartition(body)) => (Op::RecoverPartition, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverCatalog(body)) => (Op::RecoverCatalog, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::ExportCatalog) => (Op::ExportCatalog, Vec::new()),
@@ -84,10 +82,7 @@ impl ControllerRequest {
                 let proto::DeleteTopic { name } = read(body)?;
                 Self::DeleteTopic { name }
             }
-            Some(Op::AddPartitions) => {
-                let proto::AddPartitions { name, partitions } = read(body)?;
-                Self::AddPartitions { name, partitions }
-            }
+            Some(Op::AddPartitions) => Self::AddPartitions(read(body)?),
             Some(Op::AlterTopic) => {
                 let proto::AlterTopic { name, set, if_version } = read(body)?;
                 Self::AlterTopic { name, set, if_version }
@@ -105,6 +100,7 @@ impl ControllerRequest {
             Some(Op::ChangeNode) => Self::Cluster(ClusterRequest::ChangeNode(read(body)?)),
             Some(Op::ChangeReplication) => Self::Cluster(ClusterRequest::ChangeReplication(read(body)?)),
             Some(Op::MoveReplica) => Self::Cluster(ClusterRequest::MoveReplica(read(body)?)),
+            Some(Op::AssignReplicas) => Self::Cluster(ClusterRequest::AssignReplicas(read(body)?)),
             Some(Op::CancelMoves) => Self::Cluster(ClusterRequest::CancelMoves(read(body)?)),
             Some(Op::RecoverPartition) => Self::Cluster(ClusterRequest::RecoverPartition(read(body)?)),
             Some(Op::ImportCatalog) => {

@@ -9,6 +9,12 @@ pub fn undescribed(view: &ClusterView, id: PartitionId, error: &Error) -> proto:
     proto::PartitionDescription {
         partition: id.partition,
         replica_nodes: placed.map(|placed| placed.node.0).collect(),
+        is_assigned: view.assignment(id).is_some_and(|one| one.manual.is_some()),
+        target_nodes: view
+            .assignment(id)
+            .and_then(|one| one.reassignment())
+            .map(|one| one.target.clone())
+            .unwrap_or_default(),
         error: Some(error.to_proto()),
         ..Default::default()
     }

@@ -21,7 +21,7 @@ pub struct Mover {
     next_report: MonoTime,
     /// Since when the current phase has been complete on this leader.
     complete_since: Option<MonoTime>,
-    /// Until then the preferred leader is new, and takes over without the usual delay.
+    /// Until then the preferred leader is new or was called for, and takes over without the usual delay.
     hurries_until: MonoTime,
     /// The time of the last transfer to it.
     last_transfer: Option<MonoTime>,
@@ -35,7 +35,9 @@ impl Mover {
         if old.is_some_and(|old| old.generation == new.generation) {
             return;
         }
-        if old.is_some_and(|old| old.preferred_leader != new.preferred_leader) {
+        // The operator's election changes only the generation.
+        let is_election = |old: &Assignment| Assignment { generation: new.generation, ..old.clone() } == *new;
+        if old.is_some_and(|old| old.preferred_leader != new.preferred_leader || is_election(old)) {
             (self.hurries_until, self.last_transfer) = (now.plus_ms(RETURN_LEAD_MS), None);
         }
         let has_work = new.movement.is_some() || new.recovery.is_some() || now < self.hurries_until;

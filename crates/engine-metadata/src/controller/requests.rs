@@ -7,6 +7,7 @@ use lockgate_catalog::amqp::AmqpChange;
 use lockgate_catalog::capacity::{ReplicaCapacity, added_replicas};
 use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::features::{BACKUPS, CACHE_TRANSACTIONS, MEMBERSHIP};
+use lockgate_catalog::manual::with_assignment;
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::settings::needed_features;
 use lockgate_catalog::view::ClusterView;
@@ -88,19 +89,15 @@ impl Controller {
             }
             ControllerRequest::CreateTopic(topic) => {
                 let kind = topic.kind();
-                let proto::CreateTopic { name, partitions, replication_factor, mut settings, .. } = topic;
+                let proto::CreateTopic { name, partitions, replication_factor, mut settings, assignment, .. } = topic;
                 // The setting's default stays off for the caches that predate it.
                 let is_unset = settings.get("hash_tags").is_none_or(String::is_empty);
                 if kind == proto::TopicKind::Cache && is_unset && env.has_features(CACHE_TRANSACTIONS) {
                     settings.insert("hash_tags".into(), "true".into());
                 }
                 default_batch_limit(env, kind, &mut settings);
-                plan::create_topic(
-                    &view,
-                    &limits,
-                    NewTopic { name, kind, partitions, replication_factor, settings },
-                    time,
-                )
+                let topic = NewTopic { name, kind, partitions, replication_factor, settings };
+                plan::create_topic(&view, &limits, topic, time).and_then(|new| with_assignment(&view, new, &assignment))
             }
             ControllerRequest::AlterTopic { name, mut set, if_version } => {
                 if set.contains_key(MAX_BATCH_BYTES)
@@ -110,8 +107,9 @@ impl Controller {
                 }
                 plan::alter_topic(&view, &limits, &name, set, if_version, time)
             }
-            ControllerRequest::AddPartitions { name, partitions } => {
+            ControllerRequest::AddPartitions(proto::AddPartitions { name, partitions, assignment }) => {
                 plan::add_partitions(&view, &name, partitions, time)
+                    .and_then(|new| with_assignment(&view, new, &assignment))
             }
             ControllerRequest::ChangeWorkGroup(change) => plan::change_work_group(&view, change, time),
             ControllerRequest::Amqp(change) => match plan_change(env, &view, change) {

@@ -106,7 +106,7 @@ fn is_on_shard_1(topic: u64, partition: u32) -> bool {
 
 /// Asks a node for partitions, and lets nobody work yet.
 fn grow(rig: &mut Rig, by: usize, partitions: u32) -> u64 {
-    let body = proto::AddPartitions { name: "orders".into(), partitions };
+    let body = proto::AddPartitions { name: "orders".into(), partitions, ..Default::default() };
     rig.cluster.node(by).send(rig.connections[by], &body, Bytes::new())
 }
 
@@ -260,7 +260,11 @@ fn a_standalone_shard_with_a_late_view_does_not_deny_an_added_partition() {
     let [admin, late] = [0, 1].map(|shard| node.connect(shard));
     let topic = node.create_topic(admin, "orders", 1, &[]);
     node.hold_views = true;
-    node.send_and_run(admin, &proto::AddPartitions { name: "orders".into(), partitions: 2 }, Bytes::new());
+    node.send_and_run(
+        admin,
+        &proto::AddPartitions { name: "orders".into(), partitions: 2, ..Default::default() },
+        Bytes::new(),
+    );
     let request = node.send_and_run(late, &subscribe(1, (topic, 1), At::Offset(0), 1 << 20), Bytes::new());
     node.release();
     assert_eq!(node.answer(late, request).unwrap().err(), None);

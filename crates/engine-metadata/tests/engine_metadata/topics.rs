@@ -436,7 +436,7 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
     node.disk.memory.set_file(&start, vec![0; 32]);
     let mut node = node.crash();
     let c = node.connect(0);
-    let grow = proto::AddPartitions { name: "orders".into(), partitions: 4 };
+    let grow = proto::AddPartitions { name: "orders".into(), partitions: 4, ..Default::default() };
     node.send_and_run(c, &grow, Default::default());
     for _ in 0..2 {
         let is_told = |node: &Node| {

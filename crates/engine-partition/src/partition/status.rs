@@ -251,7 +251,8 @@ impl Partition {
             Phase::Serving(term) if self.replica.may_be_read(env, raft) => (env.node.node.0, term.0 as u32),
             _ => (0, 0),
         };
-        let placed = self.replica.placed.iter().flat_map(|(a, _)| &a.replicas);
+        let assignment = self.replica.placed.as_ref().map(|(assignment, _)| assignment);
+        let placed = assignment.into_iter().flat_map(|one| &one.replicas);
         let is_in_sync = |replica: ReplicaId| {
             let mut followers = raft.host.followers(self.replica.group);
             replica == self.replica.id || followers.any(|other| other.replica == replica && other.is_in_sync)
@@ -270,6 +271,11 @@ impl Partition {
             error: if leader == 0 { Some(self.replica.refusal()) } else { self.restore_refusal(env) }
                 .map(|error| error.to_proto()),
             last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
+            is_assigned: assignment.is_some_and(|one| one.manual.is_some()),
+            target_nodes: assignment
+                .and_then(|one| one.reassignment())
+                .map(|one| one.target.clone())
+                .unwrap_or_default(),
         }
     }
 }

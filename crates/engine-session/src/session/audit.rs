@@ -112,6 +112,23 @@ impl Audit {
     }
 }
 
+fn assignment(body: &proto::AssignReplicas) -> String {
+    let verb = match body.action() {
+        proto::AssignAction::Set => "assign the replicas",
+        proto::AssignAction::Cancel => "cancel the reassignment",
+        proto::AssignAction::Release => "release the assignment",
+        _ => "elect the preferred leaders",
+    };
+    let partitions = match &body.partitions[..] {
+        [] => "all partitions".to_owned(),
+        [one] if one.nodes.is_empty() => format!("partition {}", one.partition),
+        [one] => format!("partition {} to nodes {:?}", one.partition, &one.nodes[..one.nodes.len().min(10)]),
+        many => format!("{} partitions", many.len()),
+    };
+    let topic = if body.topic.is_empty() { "all topics".to_owned() } else { format!("topic {}", shown(&body.topic)) };
+    format!("{verb} in {topic}, of {partitions}")
+}
+
 fn quota_holder(principal: &proto::PrincipalName) -> String {
     let kind = if principal.kind() == proto::PrincipalKind::User { "user" } else { "API key" };
     if principal.name.is_empty() { format!("every {kind}") } else { format!("{kind} {}", shown(&principal.name)) }
@@ -220,6 +237,7 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::MoveReplica(proto::MoveReplica { topic, partition, from_node, to_node }) => {
             format!("move partition {partition} of topic {} from node {from_node} to node {to_node}", shown(topic))
         }
+        Request::AssignReplicas(body) => assignment(body),
         Request::CancelMoves(body) if body.topic.is_empty() => "cancel all moves".to_owned(),
         Request::CancelMoves(body) => format!("cancel moves of topic {}", shown(&body.topic)),
         Request::RecoverPartition(body) if body.give_up => {

@@ -551,7 +551,8 @@ fn the_end_of_a_subscription_that_waits_for_another_shard_outlives_a_change_of_g
 fn who_may_not_read_a_topic_that_grew_is_not_told_of_it_by_listing_it() {
     let (mut node, admin) = guarded(1);
     let secret = node.create_topic(admin, "secret", 1, &[]);
-    let _: proto::AddPartitionsOk = node.ask(admin, &proto::AddPartitions { name: "secret".into(), partitions: 2 });
+    let _: proto::AddPartitionsOk =
+        node.ask(admin, &proto::AddPartitions { name: "secret".into(), partitions: 2, ..Default::default() });
     let key = create_key(&mut node, admin, "shop", &["publish:topic:orders"]);
     let c = connect_as(&mut node, 0, &key);
     let listed = proto::ListedSubscription {

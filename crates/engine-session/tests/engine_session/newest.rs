@@ -187,7 +187,7 @@ fn a_leader_of_the_catalog_that_was_replaced_unawares_refuses_no_change_for_a_to
     let connection = rig.connections[old];
     let set = [("retention_ms".to_owned(), "1s".to_owned())].into();
     let alter = proto::AlterTopic { name: "new".into(), set, ..Default::default() };
-    let add = proto::AddPartitions { name: "new".into(), partitions: 2 };
+    let add = proto::AddPartitions { name: "new".into(), partitions: 2, ..Default::default() };
     let node = rig.cluster.node(old);
     let asked = [node.send(connection, &alter, Bytes::new()), node.send(connection, &add, Bytes::new())];
     node.run();

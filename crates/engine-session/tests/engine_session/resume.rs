@@ -309,7 +309,8 @@ fn a_reader_that_was_away_while_its_topic_grew_is_told_when_it_is_back() {
     node.subscribe(c, 1, (topic, 0), At::Earliest(true), CREDIT).unwrap();
     node.disconnect(c);
     let other = node.connect(0);
-    let _: proto::AddPartitionsOk = node.ask(other, &proto::AddPartitions { name: "orders".into(), partitions: 3 });
+    let _: proto::AddPartitionsOk =
+        node.ask(other, &proto::AddPartitions { name: "orders".into(), partitions: 3, ..Default::default() });
     let (c, _) = node.resume(1, &shown);
     reconcile(&mut node, c, ReconcilePolicy::Client, vec![listed(1, (topic, 0), 0)]);
     let push: proto::PartitionsAdded = node.push_of::<proto::PartitionsAdded>(c).unwrap().message().unwrap();

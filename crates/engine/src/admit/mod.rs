@@ -9,7 +9,11 @@ mod tenancy;
 
 use lockgate_catalog::access::Action;
 use lockgate_catalog::access::tenant::TenancyChange;
-use lockgate_engine_base::admission::{Admission, Admitted, Query, Source, at_most, find_topic, invalid, page};
+use lockgate_catalog::features::LEVEL_1;
+use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
+use lockgate_engine_base::admission::{
+    Admission, Admitted, Query, Source, at_most, check_feature, find_topic, invalid, page,
+};
 use lockgate_engine_base::api::{ClusterRequest, ControllerRequest, NodeRequest, Properties, Request, SecretRequest};
 use lockgate_engine_base::config::limits::{Limits, PAGE};
 use lockgate_engine_cache::admission as cache;
@@ -47,6 +51,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
                     body.kind
                 )));
             }
+            check_assignment(admission, &body.assignment)?;
             queue::check_redirects(admission, &body.name, &body.settings)?;
             queue::check_suspension(admission, &body.name, &body.settings)?;
             admission.change_topic(&body.name, Action::Create, ControllerRequest::CreateTopic(body.clone()))?
@@ -65,8 +70,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             Admitted::Controller(ControllerRequest::AlterTopic { name, set, if_version })
         }
         Request::AddPartitions(body) => {
-            let proto::AddPartitions { name, partitions } = body.clone();
-            admission.change_topic(&body.name, Action::Alter, ControllerRequest::AddPartitions { name, partitions })?
+            check_assignment(admission, &body.assignment)?;
+            admission.change_topic(&body.name, Action::Alter, ControllerRequest::AddPartitions(body.clone()))?
         }
         Request::CheckTopic(body) => dry_run::check_topic(admission, body).map(|()| Admitted::CheckTopic)?,
         Request::ListSettings(_) => admission.view_cluster(Query::Settings)?,
@@ -112,6 +117,12 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         }
         Request::MoveReplica(body) => {
             admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::MoveReplica(body.clone())))?
+        }
+        Request::AssignReplicas(body) => {
+            admission.identity.check_cluster(Action::Manage)?;
+            check_feature(admission, LEVEL_1)?;
+            at_most("partitions in one request", body.partitions.len() as u64, MAX_PARTITIONS_PER_TOPIC.into())?;
+            Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::AssignReplicas(body.clone())))
         }
         Request::CancelMoves(body) => {
             admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::CancelMoves(body.clone())))?
@@ -234,6 +245,15 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ChangeGrants(body) => access::change_grants(admission, body)?,
         Request::ProvisionPrincipal(body) => access::provision(admission, body)?,
     })
+}
+
+/// Choosing the nodes of new partitions needs the same grant as moving replicas.
+fn check_assignment(admission: &Admission<'_>, assignment: &[proto::ReplicaNodes]) -> Result<(), Error> {
+    if assignment.is_empty() {
+        return Ok(());
+    }
+    admission.identity.check_cluster(Action::Manage)?;
+    check_feature(admission, LEVEL_1)
 }
 
 /// A listing needs no permission, because its response is redacted.

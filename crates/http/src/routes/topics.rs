@@ -159,6 +159,7 @@ async fn create_topic(
         partitions: topic.partitions.unwrap_or_default(),
         replication_factor: topic.replication_factor.unwrap_or_default(),
         settings: names::settings(&session, topic.settings).await,
+        ..Default::default()
     };
     let created: proto::CreateTopicOk = session.change(request).await?;
     Ok((StatusCode::CREATED, Json(created.into())))

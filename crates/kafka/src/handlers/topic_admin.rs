@@ -108,8 +108,14 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<C
     settings.retain(|_, value| !value.is_empty());
     let mut all = configs::preview(proto::TopicKind::Stream, &settings)?;
     let name = topics::full_name(cx, &topic.name).await.map_err(Failure::of_admin)?;
-    let mut request =
-        proto::CreateTopic { name, kind: proto::TopicKind::Stream as i32, partitions, replication_factor, settings };
+    let mut request = proto::CreateTopic {
+        name,
+        kind: proto::TopicKind::Stream as i32,
+        partitions,
+        replication_factor,
+        settings,
+        ..Default::default()
+    };
     let mut result = submit_raised(cx, request.clone(), validate_only).await;
     if result.as_ref().is_err_and(|error| untier_rejected(&mut request.settings, &[], error)) {
         all = configs::preview(proto::TopicKind::Stream, &request.settings)?;
@@ -246,7 +252,7 @@ pub(crate) async fn create_partitions(cx: &Cx, request: &mut Reader) -> Result<B
             if !assignments.is_empty() {
                 return Err(no_assignments());
             }
-            let add = proto::AddPartitions { name: topic.name, partitions };
+            let add = proto::AddPartitions { name: topic.name, partitions, ..Default::default() };
             if validate_only {
                 return validate(cx, Change::Expand(add)).await.map_err(Failure::of_admin);
             }

@@ -18,5 +18,6 @@ pub(super) fn assignment(replicas: &[(u32, u64)]) -> Assignment {
         movement: None,
         recovery: None,
         pinned_until: None,
+        manual: None,
     }
 }

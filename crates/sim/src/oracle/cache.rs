@@ -127,7 +127,14 @@ impl Role for User {
             let settings = [("max_batch_bytes".into(), "8KiB".into())].into();
             match self.is_created {
                 true => io.request(&proto::Topology { topics: vec![name] }),
-                false => io.request(&proto::CreateTopic { name, kind, partitions, replication_factor: 0, settings }),
+                false => io.request(&proto::CreateTopic {
+                    name,
+                    kind,
+                    partitions,
+                    replication_factor: 0,
+                    settings,
+                    ..Default::default()
+                }),
             };
             return;
         };

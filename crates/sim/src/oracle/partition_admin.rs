@@ -39,7 +39,7 @@ impl PartitionAdmin {
         self.in_flight = Some(match choice {
             0 if facts.partitions < PARTITIONS_MAX && !io.board.keeps_partitions => {
                 let partitions = facts.partitions + io.rng.within(1..=2) as u32;
-                io.request(&proto::AddPartitions { name, partitions });
+                io.request(&proto::AddPartitions { name, partitions, ..Default::default() });
                 Request::Expand
             }
             1..=3 if facts.purged => {

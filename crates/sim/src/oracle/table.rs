@@ -129,6 +129,7 @@ impl Role for User {
                     partitions: 1,
                     replication_factor: 0,
                     settings,
+                    ..Default::default()
                 });
                 Request::Create
             }

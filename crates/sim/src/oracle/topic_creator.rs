@@ -53,6 +53,7 @@ impl TopicCreator {
             partitions: plan.facts.partitions,
             replication_factor,
             settings: plan.settings.clone(),
+            ..Default::default()
         });
         self.in_flight = Some((request, operation, io.now));
     }

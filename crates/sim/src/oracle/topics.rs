@@ -68,7 +68,14 @@ impl TopicKeeper {
                 let partitions = io.rng.within(1..=5) as u32;
                 let kind = proto::TopicKind::Stream as i32;
                 let replication_factor = io.board.replicas_of(&full_name(&text));
-                io.request(&proto::CreateTopic { name: text, kind, partitions, replication_factor, settings });
+                io.request(&proto::CreateTopic {
+                    name: text,
+                    kind,
+                    partitions,
+                    replication_factor,
+                    settings,
+                    ..Default::default()
+                });
                 Request::Create { name, operation }
             }
             3 | 4 => {

@@ -142,6 +142,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         CancelMovesOk,
         MoveReplica,
         MoveReplicaOk,
+        AssignReplicas,
+        AssignReplicasOk,
         RecoverPartition,
         RecoverPartitionOk,
         RecoverCatalog,

@@ -88,6 +88,7 @@ requests! {
     DescribeTopic, ListTopics, AlterTopic, AddPartitions, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
     ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode,
     ChangeWorkGroup in Box, ListWorkGroups, OpenGroups, DescribeCluster, ChangeNode, ChangeReplication, CancelMoves,
+    AssignReplicas,
     RecoverPartition, MoveReplica, ProvisionPrincipal in Box, ChangeAmqp in Box, ListAmqp, RecoverCatalog,
     ExportCatalog, WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles, ChangeCertificateRule,
     ListCertificateRules, ChangeIdentityProvider in Box, ListIdentityProviders, RotateSigningKey, InspectNode,

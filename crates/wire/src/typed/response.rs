@@ -117,6 +117,7 @@ responses! {
     DescribeGroup(DescribeGroupOk, may_be_stale) in Box, ListGroups(ListGroupsOk), DeleteGroup(DeleteGroupOk),
     DescribeCluster(DescribeClusterOk) in Box, ChangeNode(ChangeNodeOk), ChangeReplication(ChangeReplicationOk),
     CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), MoveReplica(MoveReplicaOk),
+    AssignReplicas(AssignReplicasOk),
     ProvisionPrincipal(ProvisionPrincipalOk), ChangeAmqp(ChangeAmqpOk), ListAmqp(ListAmqpOk, may_be_stale) in Box,
     AmqpReply(AmqpReplyOk), RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk),
     WhoAmI(WhoAmIOk, may_be_stale) in Box, ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),

@@ -146,6 +146,7 @@ impl Cluster {
             settings: BTreeMap::new(),
             placement: placement.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()).collect(),
             time: TIME,
+            is_manual: false,
         };
         self.apply(&command).expect("created");
     }

@@ -1,5 +1,6 @@
 //! Membership, placement and moves, driven through the catalog's commands.
 
+mod assignments;
 mod balance;
 mod constraints;
 mod harness;

@@ -219,7 +219,8 @@ fn a_draining_gateway_completes_forwarded_publishes_and_cancels_long_polls() {
 fn a_subscriber_behind_a_gateway_learns_of_added_partitions_and_stale_publishes_are_fenced() {
     let mut d = Deployment::new();
     d.subscribe(7, 1 << 20);
-    let _: proto::AddPartitionsOk = d.ask(&proto::AddPartitions { name: "orders".into(), partitions: 13 });
+    let _: proto::AddPartitionsOk =
+        d.ask(&proto::AddPartitions { name: "orders".into(), partitions: 13, ..Default::default() });
     d.cluster.advance(1_000);
     let gateway = d.cluster.node(GATEWAY);
     assert_eq!(std::iter::from_fn(|| gateway.push_of::<proto::PartitionsAdded>(d.client)).count(), 1);

@@ -154,7 +154,9 @@ fn the_system_topic_is_hidden_and_cannot_be_changed() {
     let (topic_id, partition) = g.coordinator;
     let errors = [
         g.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name: name.clone() }).unwrap_err(),
-        g.brokers.manage::<_, proto::AddPartitionsOk>(&proto::AddPartitions { name, partitions: 9 }).unwrap_err(),
+        g.brokers
+            .manage::<_, proto::AddPartitionsOk>(&proto::AddPartitions { name, partitions: 9, ..Default::default() })
+            .unwrap_err(),
         g.brokers.call_with((GROUPS_TOPIC, partition), &publish(topic_id, partition), batch(&["a"])).unwrap_err(),
     ];
     assert!(errors.iter().all(|error| (400..500).contains(&error.kind.code())), "{errors:?}");

@@ -202,7 +202,7 @@ impl Group {
     }
 
     fn expand(&mut self, partitions: u32) {
-        let request = proto::AddPartitions { name: "orders".into(), partitions };
+        let request = proto::AddPartitions { name: "orders".into(), partitions, ..Default::default() };
         let _: proto::AddPartitionsOk = self.brokers.manage(&request).unwrap();
         self.brokers.advance(2_000);
     }

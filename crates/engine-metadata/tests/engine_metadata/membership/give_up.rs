@@ -65,7 +65,8 @@ fn the_fence_of_a_partition_that_is_given_up_goes_back_to_0() {
     let mut cluster = founders();
     let topic = cluster.create(0, TOPIC, 1);
     cluster.append(0, topic, "lost");
-    let _: proto::AddPartitionsOk = cluster.call(0, &proto::AddPartitions { name: TOPIC.into(), partitions: 2 });
+    let _: proto::AddPartitionsOk =
+        cluster.call(0, &proto::AddPartitions { name: TOPIC.into(), partitions: 2, ..Default::default() });
     cluster.advance(3_000);
     let fences = |cluster: &mut Cluster, node| {
         let topology: proto::TopologyOk = cluster.call(node, &proto::Topology { topics: vec![TOPIC.into()] });

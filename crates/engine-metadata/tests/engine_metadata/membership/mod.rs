@@ -1,6 +1,7 @@
 //! Clusters whose nodes join, leave and fail.
 
 mod access;
+mod assignments;
 mod doubts;
 mod duplicates;
 mod followers;

@@ -490,6 +490,7 @@ mod tests {
             settings: BTreeMap::new(),
             placement: vec![vec![node.node]],
             time,
+            is_manual: false,
         };
         catalog.apply(LogIndex(2), &init).unwrap();
         catalog.apply(LogIndex(3), &create).unwrap();

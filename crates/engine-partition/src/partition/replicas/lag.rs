@@ -29,7 +29,9 @@ impl LagWatch {
         let is_running = |node| env.view.nodes.get(&node).is_some_and(|known| known.is_running());
         let is_complete = |id: &PartitionId| {
             let known = env.view.topic(id.topic).zip(env.view.assignment(*id));
-            known.is_some_and(|(topic, one)| complete_replicas(one, is_running) >= topic.replication_factor as usize)
+            known.is_some_and(|(topic, one)| {
+                complete_replicas(one, is_running) >= one.replication_factor(topic.replication_factor) as usize
+            })
         };
         self.lasting(env.now.mono).filter(is_complete).count() as u32
     }

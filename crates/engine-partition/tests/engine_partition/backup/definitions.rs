@@ -112,7 +112,7 @@ fn use_old_defaults(store: &Store) {
 fn a_restored_catalog_equals_its_source_even_above_a_quota() {
     let mut brokers = source();
     brokers.create("sessions", TopicKind::Cache, 2, &[("ttl_ms", "1h")]);
-    let expansion = proto::AddPartitions { name: "orders".into(), partitions: 3 };
+    let expansion = proto::AddPartitions { name: "orders".into(), partitions: 3, ..Default::default() };
     let _: proto::AddPartitionsOk = brokers.manage(&expansion).unwrap();
     let topic = "mail".into();
     let group = "audit".into();

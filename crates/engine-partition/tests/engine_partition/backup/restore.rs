@@ -126,7 +126,7 @@ fn a_cache_keeps_its_versions_and_a_value_larger_than_a_chunk() {
 #[test]
 fn an_expanded_topic_keeps_its_fences_and_takes_publishes() {
     let mut brokers = with_orders(Layout::Direct, &[], 5);
-    let expand = proto::AddPartitions { name: "orders".into(), partitions: 2 };
+    let expand = proto::AddPartitions { name: "orders".into(), partitions: 2, ..Default::default() };
     let _: proto::AddPartitionsOk = brokers.manage(&expand).unwrap();
     brokers.eventually(|brokers| brokers.topology("orders").growths.iter().any(|growth| growth.fences == [5]));
     brokers.fill(ORDERS, 5..8);

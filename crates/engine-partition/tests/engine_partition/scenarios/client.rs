@@ -97,7 +97,11 @@ impl Story {
                 self.node().send_and_run(c, &body, Bytes::new());
             }
             ["grow", topic, partitions] => {
-                let body = proto::AddPartitions { name: topic.into(), partitions: partitions.parse().unwrap() };
+                let body = proto::AddPartitions {
+                    name: topic.into(),
+                    partitions: partitions.parse().unwrap(),
+                    ..Default::default()
+                };
                 self.node().send_and_run(c, &body, Bytes::new());
             }
             ["grown", version, ..] => {

@@ -137,7 +137,7 @@ fn a_delayed_message_holds_back_only_its_own_key_across_two_expansions() {
 }
 
 fn expand(q: &mut Queue, partitions: u32) {
-    let request = proto::AddPartitions { name: "jobs".into(), partitions };
+    let request = proto::AddPartitions { name: "jobs".into(), partitions, ..Default::default() };
     q.version = q.brokers.manage::<_, proto::AddPartitionsOk>(&request).unwrap().partitioning_version;
     q.advance(2_000);
 }

@@ -141,7 +141,7 @@ fn a_restart_just_after_a_clock_jump_keeps_the_delay_of_a_retry() {
 fn a_partition_that_was_added_under_a_wrong_clock_releases_nothing_early() {
     let mut q = Queue::standalone(&[]);
     q.brokers.cluster.now.wall.0 -= HOUR_MS;
-    let expansion = proto::AddPartitions { name: "jobs".into(), partitions: 2 };
+    let expansion = proto::AddPartitions { name: "jobs".into(), partitions: 2, ..Default::default() };
     q.brokers.manage::<_, proto::AddPartitionsOk>(&expansion).unwrap();
     (q.partition, q.version) = (1, 2);
     q.publish_records(&[with_header(record("a"), header::DELAY, 60_000)]).unwrap();
@@ -157,7 +157,14 @@ fn a_leader_with_a_stale_view_postpones_the_last_attempt() {
         let mut brokers = Brokers::new(Layout::Direct);
         let kind = TopicKind::Queue as i32;
         let settings = pairs(&[("max_attempts", "1")]);
-        let create = proto::CreateTopic { name: "jobs".into(), partitions: 1, replication_factor: 1, kind, settings };
+        let create = proto::CreateTopic {
+            name: "jobs".into(),
+            partitions: 1,
+            replication_factor: 1,
+            kind,
+            settings,
+            ..Default::default()
+        };
         let topic = brokers.manage::<_, proto::CreateTopicOk>(&create).unwrap().topic_id;
         let mut q = Queue { brokers, topic, partition: 0, group: "", version: 1, members: 0 };
         q.publish(&["a"]);

@@ -125,8 +125,14 @@ impl Remover {
         settings: &[(&str, &str)],
     ) -> Option<u64> {
         let settings = settings.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        let request =
-            proto::CreateTopic { name: name.into(), kind: kind as i32, partitions, settings, replication_factor: 0 };
+        let request = proto::CreateTopic {
+            name: name.into(),
+            kind: kind as i32,
+            partitions,
+            settings,
+            replication_factor: 0,
+            ..Default::default()
+        };
         while !self.host.is_settling() {
             self.native.call::<proto::CreateTopicOk>(&request).await;
             if let Some(topic) = self.host.catalog().topic_by_name(&full_name(name)) {

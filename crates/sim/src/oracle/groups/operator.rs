@@ -72,6 +72,7 @@ impl Operator {
                 partitions: self.partitions,
                 replication_factor: 0,
                 settings: self.settings.clone(),
+                ..Default::default()
             }),
             Step::CreateGroup => io.request(&proto::ChangeWorkGroup {
                 topic: QUEUE.into(),
@@ -84,7 +85,11 @@ impl Operator {
             Step::Topology => {
                 io.request(&proto::Topology { topics: [QUEUE, DEAD_LETTERS, GROUPS_TOPIC].map(String::from).into() })
             }
-            Step::Expand => io.request(&proto::AddPartitions { name: QUEUE.into(), partitions: self.partitions + 1 }),
+            Step::Expand => io.request(&proto::AddPartitions {
+                name: QUEUE.into(),
+                partitions: self.partitions + 1,
+                ..Default::default()
+            }),
         };
     }
 }

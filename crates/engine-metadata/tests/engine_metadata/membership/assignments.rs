@@ -1,0 +1,44 @@
+//! The operator's assignments, and elections of preferred leaders.
+
+use lockgate_wire::proto::{AssignAction, ReplicaNodes};
+
+use super::*;
+
+fn assign(cluster: &mut Cluster, node: usize, action: AssignAction, nodes: &[u32]) -> u32 {
+    let partitions = vec![ReplicaNodes { partition: 0, nodes: nodes.to_vec() }];
+    let request = proto::AssignReplicas { topic: TOPIC.into(), action: action.into(), partitions };
+    cluster.call::<_, proto::AssignReplicasOk>(node, &request).changed
+}
+
+#[test]
+fn a_reassignment_keeps_the_records_and_ends_with_its_first_node_leading() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 1);
+    cluster.append(0, topic, "kept");
+    for target in [&[3, 1, 2][..], &[2], &[1, 3]] {
+        assert_eq!(assign(&mut cluster, 1, AssignAction::Set, target), 1);
+        cluster.until(|cluster| {
+            let partition = cluster.partition(0);
+            partition.target_nodes.is_empty() && partition.replica_nodes == target && partition.leader_node == target[0]
+        });
+        assert_eq!(cluster.values(0, topic), ["kept"]);
+    }
+}
+
+#[test]
+fn an_election_returns_the_leadership_without_the_usual_delay() {
+    let mut cluster = founders();
+    cluster.create(0, TOPIC, 3);
+    assign(&mut cluster, 0, AssignAction::Set, &[3, 1, 2]);
+    cluster.until(|cluster| cluster.partition(0).leader_node == 3);
+    cluster.advance(70_000);
+    assert_eq!(assign(&mut cluster, 0, AssignAction::Elect, &[]), 0);
+    cluster.kill(2);
+    cluster.advance(5_000);
+    cluster.restart(2);
+    cluster.advance(20_000);
+    assert_ne!(cluster.partition(0).leader_node, 3);
+    assert_eq!(assign(&mut cluster, 0, AssignAction::Elect, &[]), 1);
+    cluster.advance(2_000);
+    assert_eq!(cluster.partition(0).leader_node, 3);
+}
