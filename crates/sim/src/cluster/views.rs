@@ -16,9 +16,9 @@ use super::stages::directory_of;
 use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
 use crate::invariants::{
-    Verdict, constraints_are_never_broken, exclusive_queues_end_with_their_replicas, only_eligible_nodes_get_replicas,
-    partitions_stay_within_quotas, pins_stop_balancing, queues_follow_their_policies, restores_keep_their_names,
-    the_cluster_converges,
+    Verdict, assignments_stay_in_place, constraints_are_never_broken, exclusive_queues_end_with_their_replicas,
+    only_eligible_nodes_get_replicas, partitions_stay_within_quotas, pins_stop_balancing, queues_follow_their_policies,
+    restores_keep_their_names, the_cluster_converges,
 };
 use crate::time::{SECOND, Time};
 
@@ -97,6 +97,7 @@ impl Cluster {
                 only_eligible_nodes_get_replicas::NAME,
                 only_eligible_nodes_get_replicas::check(&before, view),
             );
+            self.enforce(assignments_stay_in_place::NAME, assignments_stay_in_place::check(&before, view));
         }
         self.enforce(pins_stop_balancing::NAME, view.assignments().try_for_each(|one| pins_stop_balancing::check(one)));
         // Retention changes the sizes even of an idle cluster, which only has to become quiet within the stage.

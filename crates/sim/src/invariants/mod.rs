@@ -9,6 +9,7 @@ mod amqp_confirms_are_delivered;
 mod amqp_consumers_are_never_cancelled;
 mod amqp_messages_are_stored_once;
 mod append_times_never_fall;
+pub mod assignments_stay_in_place;
 mod attempts_never_fall;
 pub mod backups_resume;
 pub mod bounds_hold;

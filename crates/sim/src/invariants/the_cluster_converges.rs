@@ -27,8 +27,10 @@ pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> 
         partitions.iter().try_for_each(|assignment| check_partition(assignment, *replication_factor))?;
     }
     let plan = plan(view, limits);
-    // The operator may have removed every node that a topic prefers.
-    let unmet_preferences = plan.unplaceable.iter().filter(|(_, reason)| reason.contains("prefer_leader")).count();
+    // The operator may have removed every node that a topic prefers, or removed or excluded one of a reassignment.
+    let is_unmet =
+        |reason: &str| ["prefer_leader", "was removed", "match the topic's"].iter().any(|it| reason.contains(it));
+    let unmet_preferences = plan.unplaceable.iter().filter(|(_, reason)| is_unmet(reason)).count();
     // Without measurements, the plan has moves to preferred nodes whose disks are too full.
     let is_optional = |change: &PartitionChange| matches!(change.step, Some(Step::Start(start)) if start.reason() == MoveReason::Constraint);
     constraints_are_never_broken::check_converged(view)?;
@@ -64,7 +66,10 @@ fn check_nodes(view: &ClusterView, running: &[NodeId], controllers: u32) -> Verd
 }
 
 fn check_partition(assignment: &Assignment, replication_factor: u32) -> Verdict {
-    let is_complete = assignment.replicas.len() == replication_factor as usize;
+    let wanted = assignment.replication_factor(replication_factor) as usize;
+    // A reassignment that waits for a node may have more.
+    let is_complete = assignment.replicas.len() == wanted
+        || (assignment.reassignment().is_some() && assignment.replicas.len() > wanted);
     if !is_complete || assignment.movement.is_some() || assignment.joining.is_some() {
         return Err(format!("with the replication factor {replication_factor}: {assignment:?}"));
     }

@@ -2,6 +2,7 @@
 
 use lockgate_engine::Input;
 use lockgate_engine::node::NodeProfile;
+use lockgate_wire::proto::AssignAction::{Cancel, Elect, Release, Set};
 use lockgate_wire::{NodeId, proto};
 
 use crate::cluster::stages::Stage;
@@ -104,7 +105,15 @@ impl Cluster {
         let (name, assignment) = (topic.name.clone(), rng.pick(&topic.partitions));
         let others: Vec<NodeId> =
             self.catalog.nodes.keys().copied().filter(|node| assignment.replica_on(*node).is_none()).collect();
-        if others.is_empty() || rng.coin() {
+        if rng.per_mille(350) {
+            let mut nodes: Vec<u32> = self.catalog.nodes.keys().map(|node| node.0).collect();
+            nodes.sort_by_cached_key(|_| rng.below(1 << 32));
+            nodes.truncate(topic.replication_factor as usize);
+            let action = *rng.pick(&[Set, Set, Set, Set, Cancel, Release, Elect]);
+            let partitions = vec![proto::ReplicaNodes { partition: assignment.partition.partition, nodes }];
+            self.faults.count("assignments");
+            self.request(proto::AssignReplicas { topic: name, action: action.into(), partitions });
+        } else if others.is_empty() || rng.coin() {
             let (setting, value) = *rng.pick(&CONSTRAINTS);
             self.faults.count("constraint changes");
             self.request(proto::AlterTopic { name, set: [(setting.into(), value.into())].into(), if_version: None });
