@@ -1,5 +1,6 @@
 //! `lockgate cluster`: creating, inspecting and recovering a cluster.
 
+mod assign;
 mod credential;
 mod move_replica;
 mod moves;
@@ -34,6 +35,10 @@ pub(crate) enum ClusterCommand {
     Status,
     /// Move a partition's replica to another node
     Move(move_replica::Move),
+    /// Keep a partition on the given nodes, or undo that
+    Assign(assign::Assign),
+    /// Transfer leadership to the preferred replicas now
+    Elect(assign::Elect),
     /// List, pause, resume or cancel replica moves
     Moves(moves::Moves),
     /// Continue the catalog and partitions that have lost a majority of their replicas; may lose acknowledged data
@@ -50,6 +55,8 @@ pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failur
         ClusterCommand::Credential(args) => credential::run(&args, global),
         ClusterCommand::Status => connect::run(global, status(global)),
         ClusterCommand::Move(args) => connect::run(global, move_replica::run(&args, global)),
+        ClusterCommand::Assign(args) => connect::run(global, assign::assign(&args, global)),
+        ClusterCommand::Elect(args) => connect::run(global, assign::elect(&args, global)),
         ClusterCommand::Moves(args) => {
             connect::run(global, async { moves::run(args, &connect(global).await?, global).await })
         }

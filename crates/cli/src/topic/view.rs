@@ -78,6 +78,15 @@ fn is_measured(partition: &PartitionDescription) -> bool {
     partition.error.is_none() || partition.leader_node != 0
 }
 
+fn replicas(partition: &PartitionDescription) -> String {
+    let nodes = ids(&partition.replica_nodes);
+    match &partition.target_nodes[..] {
+        [] if partition.is_assigned => format!("{nodes} (assigned)"),
+        [] => nodes,
+        target => format!("{nodes} (moving to {})", ids(target)),
+    }
+}
+
 fn partition_row(partition: &PartitionDescription) -> [String; 9] {
     let state = partition.error.as_ref().map_or("serving", |error| &error.message);
     let known = |text: String| if is_measured(partition) { text } else { "unknown".into() };
@@ -85,7 +94,7 @@ fn partition_row(partition: &PartitionDescription) -> [String; 9] {
         partition.partition.to_string(),
         leader(partition).map_or_else(|| "none".into(), |node| node.to_string()),
         known(partition.leader_epoch.to_string()),
-        ids(&partition.replica_nodes),
+        replicas(partition),
         known(ids(&partition.in_sync_nodes)),
         known(partition.earliest_offset.to_string()),
         known(partition.high_watermark.to_string()),
@@ -107,6 +116,7 @@ pub(super) fn describe_json(topic: &DescribeTopicOk, names: &QueueNames) -> Valu
             "partition": partition.partition, "leader": leader(partition),
             "leader_epoch": partition.leader_epoch,
             "replicas": partition.replica_nodes, "in_sync": partition.in_sync_nodes,
+            "is_assigned": partition.is_assigned, "target_nodes": partition.target_nodes,
             "generation": partition.generation, "earliest_offset": known(partition.earliest_offset),
             "high_watermark": known(partition.high_watermark), "size_bytes": partition.size_bytes,
             "error": partition.error.as_ref().map(|error| json!({ "kind": error.kind, "message": error.message })),

@@ -114,6 +114,41 @@ impl ClusterAdmin {
         self.client.call::<_, proto::MoveReplicaOk>(&request, Resend::Never).await.map(drop)
     }
 
+    /// Puts a partition on these nodes, the preferred leader first. Its replicas move in the background, and balancing
+    /// leaves them there until they are [released](Self::release_assignments).
+    pub async fn assign(&self, topic: &str, partition: u32, nodes: &[u32]) -> Result<(), ClientError> {
+        self.change_assignments(proto::AssignAction::Set, topic, Some(partition), nodes).await.map(drop)
+    }
+
+    /// Returns the incomplete assignments of a topic, or of one partition, to their earlier nodes. Returns their number.
+    pub async fn cancel_assignments(&self, topic: &str, partition: Option<u32>) -> Result<u32, ClientError> {
+        self.change_assignments(proto::AssignAction::Cancel, topic, partition, &[]).await
+    }
+
+    /// Returns the assigned or moved partitions of a topic, or one of them, to balancing. Returns their number.
+    pub async fn release_assignments(&self, topic: &str, partition: Option<u32>) -> Result<u32, ClientError> {
+        self.change_assignments(proto::AssignAction::Release, topic, partition, &[]).await
+    }
+
+    /// Lets the preferred leaders of all topics, or of one, take over as soon as they are in sync. Returns the number of
+    /// partitions that have another leader, at most 1024 per call.
+    pub async fn elect_preferred_leaders(&self, topic: Option<&str>) -> Result<u32, ClientError> {
+        self.change_assignments(proto::AssignAction::Elect, topic.unwrap_or_default(), None, &[]).await
+    }
+
+    async fn change_assignments(
+        &self,
+        action: proto::AssignAction,
+        topic: &str,
+        partition: Option<u32>,
+        nodes: &[u32],
+    ) -> Result<u32, ClientError> {
+        let partitions =
+            Vec::from_iter(partition.map(|partition| proto::ReplicaNodes { partition, nodes: nodes.into() }));
+        let request = proto::AssignReplicas { topic: topic.to_owned(), action: action.into(), partitions };
+        self.client.call(&request, Resend::Never).await.map(|proto::AssignReplicasOk { changed }| changed)
+    }
+
     /// Cancels the moves that are still copying, of all topics, one topic or one of its partitions, and returns their
     /// number, at most 1024 per call. [Pause](Self::pause_moves) first, or they are planned again.
     pub async fn cancel_moves(&self, topic: Option<&str>, partition: Option<u32>) -> Result<u32, ClientError> {
