@@ -11,7 +11,7 @@ use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
     acls, client_quotas, configs, consumer_protocol, epochs, fetch, group_admin, group_offsets, membership, metadata,
-    offsets, produce, replicas, sasl, scram_users, share, topic_admin, transactions, unsupported,
+    offsets, placement, produce, replicas, sasl, scram_users, share, topic_admin, transactions, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode, text};
@@ -63,6 +63,10 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::DescribeClientQuotas, 0, 1),
     (ApiKey::AlterClientQuotas, 0, 1),
     (ApiKey::DescribeLogDirs, 0, 4),
+    (ApiKey::AlterReplicaLogDirs, 1, 2),
+    (ApiKey::ElectLeaders, 0, 2),
+    (ApiKey::AlterPartitionReassignments, 0, 1),
+    (ApiKey::ListPartitionReassignments, 0, 0),
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
     (ApiKey::ConsumerGroupDescribe, 0, 1),
     (ApiKey::ShareGroupHeartbeat, 1, 1),
@@ -91,6 +95,8 @@ fn reads_view(api: ApiKey) -> bool {
             | ApiKey::DescribeCluster
             | ApiKey::DescribeProducers
             | ApiKey::CreatePartitions
+            | ApiKey::ElectLeaders
+            | ApiKey::AlterPartitionReassignments
             | ApiKey::ListGroups
             | ApiKey::DeleteGroups
             | ApiKey::ShareGroupDescribe
@@ -106,6 +112,7 @@ fn needs_current_view(api: ApiKey) -> bool {
         api,
         ApiKey::DescribeConfigs
             | ApiKey::DescribeClientQuotas
+            | ApiKey::ListPartitionReassignments
             | ApiKey::DescribeAcls
             | ApiKey::DeleteAcls
             | ApiKey::DescribeUserScramCredentials
@@ -234,6 +241,10 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::DescribeClientQuotas => client_quotas::describe(cx, request).await,
         ApiKey::AlterClientQuotas => client_quotas::alter(cx, request).await,
         ApiKey::DescribeLogDirs => replicas::describe_log_dirs(cx, request).await,
+        ApiKey::AlterReplicaLogDirs => replicas::alter_log_dirs(cx, request).await,
+        ApiKey::ElectLeaders => placement::elections::elect(cx, request).await,
+        ApiKey::AlterPartitionReassignments => placement::reassignments::alter(cx, request).await,
+        ApiKey::ListPartitionReassignments => placement::reassignments::list(cx, request).await,
         _ => unsupported::reject(api, request),
     }
 }

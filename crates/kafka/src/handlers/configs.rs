@@ -22,6 +22,7 @@ use lockgate_wire::{ErrorKind, proto};
 use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings, untier_rejected};
 use super::offsets_topic;
 use super::operations::check_not_denied;
+use super::placement::throttle;
 use super::share;
 use super::topic_admin::validate;
 use crate::context::{Cx, has_compaction};
@@ -236,10 +237,11 @@ async fn change(
     replaces: bool,
     validate_only: bool,
 ) -> Outcome<()> {
-    if resource_type == GROUP {
-        let configs =
-            operations.iter().map(|operation| resolve(&[], operation.clone())).collect::<Outcome<Vec<_>>>()?;
-        return share::configs::alter(cx, name, configs, replaces, validate_only).await;
+    let configs = || operations.iter().map(|operation| resolve(&[], operation.clone())).collect::<Outcome<Vec<_>>>();
+    match resource_type {
+        GROUP => return share::configs::alter(cx, name, configs()?, replaces, validate_only).await,
+        BROKER if !replaces => return throttle::alter(cx, &configs()?, validate_only).await,
+        _ => {}
     }
     for _ in 0..MAX_ATTEMPTS {
         let topic = describe_topic(cx, resource_type, name).await?;

@@ -16,6 +16,7 @@ pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod offsets_topic;
 mod operations;
+pub(crate) mod placement;
 mod principals;
 pub(crate) mod produce;
 pub(crate) mod replicas;

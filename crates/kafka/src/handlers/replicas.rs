@@ -1,21 +1,24 @@
-//! A partition's replicas under the broker ids that Kafka clients see, and DescribeLogDirs.
+//! A partition's replicas under the broker ids that Kafka clients see, DescribeLogDirs and AlterReplicaLogDirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kafka_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use kafka_protocol::messages::{BrokerId, DescribeLogDirsResponse};
+use kafka_protocol::messages::{AlterReplicaLogDirsResponse, BrokerId, DescribeLogDirsResponse};
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::{MonoTime, PartitionId, TopicId, proto};
 
 use super::brokers::Brokers;
-use super::operations::check_not_denied;
+use super::operations::{Authorized, check_not_denied};
 use crate::context::Cx;
-use crate::errors::{Failure, NativeResult, Result, code};
+use crate::errors::{Code, Failure, NativeResult, Result, code};
 use crate::reader::Reader;
 use crate::response::{Body, encode, topic_name};
 use crate::topics;
@@ -79,7 +82,9 @@ impl Replicas {
         let leader = placed.clone().min_by_key(|(one, _)| (one.node.0 != partition.leader_node, is_down(one.node)));
         let traded = leader.map(|(_, id)| id).zip(shown);
         let in_sync = report.map(|report| &report.in_sync_nodes).filter(|nodes| !nodes.is_empty());
-        let mut replicas = Self::default();
+        let (mut replicas, mut placed) = (Self::default(), Vec::from_iter(placed));
+        // Kafka's tools take the first replica for the preferred leader.
+        placed.sort_by_key(|(one, _)| one.node != assignment.preferred_leader);
         for (one, id) in placed {
             let id = match (id, traded) {
                 (id, Some((leader, shown))) if id == leader => shown,
@@ -146,4 +151,24 @@ pub(crate) async fn describe_log_dirs(cx: &Cx, request: &mut Reader) -> Result<B
     let directory = DescribeLogDirsResult::default().with_log_dir(LOG_DIR.into()).with_error_code(code(&outcome));
     let results = vec![directory.with_topics(outcome.unwrap_or_default())];
     encode(&DescribeLogDirsResponse::default().with_results(results), request.version.max(1))
+}
+
+/// A broker has one directory. Kafka's tool names it in the plan that it prints for a rollback.
+pub(crate) async fn alter_log_dirs(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let directories = request
+        .structs(|one| Ok((one.string()?, one.structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?)))?;
+    let admitted = Authorized::load(cx).await.and_then(|own| own.check_manages_cluster());
+    let mut response = AlterReplicaLogDirsResponse::default();
+    for (path, topics) in directories {
+        let error_code =
+            if admitted.is_ok() && path != LOG_DIR { Code::LogDirNotFound.code() } else { code(&admitted) };
+        let partition = AlterReplicaLogDirPartitionResult::default().with_error_code(error_code);
+        response.results.extend(topics.into_iter().map(|(name, indexes)| {
+            let partitions = indexes.into_iter().map(|index| partition.clone().with_partition_index(index));
+            AlterReplicaLogDirTopicResult::default()
+                .with_topic_name(topic_name(name))
+                .with_partitions(partitions.collect())
+        }));
+    }
+    encode(&response, request.version)
 }

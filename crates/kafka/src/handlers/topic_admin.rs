@@ -16,6 +16,7 @@ use super::config_table::{Config, to_entries, untier_rejected};
 use super::configs;
 use super::metadata::{elected, election_deadline};
 use super::offsets_topic::check_writable;
+use super::placement;
 use super::topic_ids::topic_uuid;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
@@ -30,7 +31,8 @@ struct NewTopic {
     name: String,
     partitions: i32,
     replication_factor: i16,
-    has_assignments: bool,
+    /// Each partition's number and brokers.
+    assignments: Vec<(i32, Vec<i32>)>,
     configs: Vec<Config>,
 }
 
@@ -38,10 +40,6 @@ fn check_partitions(count: i32, above: u32) -> Outcome<u32> {
     let message = || format!("{count} partitions; allowed: {} to {MAX_PARTITIONS_PER_TOPIC}", above + 1);
     let count = u32::try_from(count).ok().filter(|count| (above + 1..=MAX_PARTITIONS_PER_TOPIC).contains(count));
     count.ok_or_else(|| Failure::new(Code::InvalidPartitions, message()))
-}
-
-fn no_assignments() -> Failure {
-    Failure::new(Code::InvalidReplicaAssignment, "Lockgate places replicas itself; give counts instead of assignments")
 }
 
 fn exists(name: &str) -> Failure {
@@ -75,7 +73,7 @@ async fn submit(cx: &Cx, request: proto::CreateTopic, validate_only: bool) -> Na
 async fn submit_raised(cx: &Cx, request: proto::CreateTopic, validate_only: bool) -> NativeResult<(Uuid, u32)> {
     let (requested, default) = (request.replication_factor, configs::default_replication_factor(cx));
     let may_raise = default == DEFAULT_REPLICATION_FACTOR && cx.environment.settings.raise_replicas.is_on(&cx.view());
-    if may_raise && (1..default).contains(&requested) {
+    if may_raise && request.assignment.is_empty() && (1..default).contains(&requested) {
         match submit(cx, proto::CreateTopic { replication_factor: default, ..request.clone() }, validate_only).await {
             Err(error) if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::LimitReached) => {}
             result => return Ok((result?, default)),
@@ -84,9 +82,10 @@ async fn submit_raised(cx: &Cx, request: proto::CreateTopic, validate_only: bool
     Ok((submit(cx, request, validate_only).await?, if requested == 0 { default } else { requested }))
 }
 
-async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<CreatableTopicResult> {
-    if topic.has_assignments {
-        return Err(no_assignments());
+/// A request with only the partition count, the replication factor and the assignment.
+async fn layout(cx: &Cx, topic: &NewTopic) -> Outcome<proto::CreateTopic> {
+    if !topic.assignments.is_empty() {
+        return assigned_layout(cx, topic).await;
     }
     let partitions = if topic.partitions == -1 {
         cx.environment.settings.default_partitions
@@ -101,6 +100,28 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<C
             return Err(Failure::new(Code::InvalidReplicationFactor, message));
         }
     };
+    Ok(proto::CreateTopic { partitions, replication_factor, ..Default::default() })
+}
+
+async fn assigned_layout(cx: &Cx, topic: &NewTopic) -> Outcome<proto::CreateTopic> {
+    if (topic.partitions, topic.replication_factor) != (-1, -1) {
+        return Err(Failure::new(Code::InvalidRequest, "give either an assignment or counts, not both"));
+    }
+    let mut assignments = topic.assignments.clone();
+    assignments.sort_unstable();
+    let (numbers, lists): (Vec<i32>, Vec<Vec<i32>>) = assignments.into_iter().unzip();
+    if !numbers.iter().copied().eq((0..).take(numbers.len())) {
+        return Err(placement::invalid_assignment(
+            "the partitions must be numbered from 0, each once and without gaps",
+        ));
+    }
+    let (partitions, assignment) = (check_partitions(lists.len() as i32, 0)?, placement::of_new(cx, 0, &lists).await?);
+    Ok(proto::CreateTopic { partitions, replication_factor: lists[0].len() as u32, assignment, ..Default::default() })
+}
+
+async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<CreatableTopicResult> {
+    let layout = layout(cx, topic).await?;
+    let partitions = layout.partitions;
     if let Some((name, _)) = topic.configs.iter().find(|(_, value)| value.is_none()) {
         return Err(configs::no_value(Code::InvalidConfig, name));
     }
@@ -108,20 +129,14 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<C
     settings.retain(|_, value| !value.is_empty());
     let mut all = configs::preview(proto::TopicKind::Stream, &settings)?;
     let name = topics::full_name(cx, &topic.name).await.map_err(Failure::of_admin)?;
-    let mut request = proto::CreateTopic {
-        name,
-        kind: proto::TopicKind::Stream as i32,
-        partitions,
-        replication_factor,
-        settings,
-        ..Default::default()
-    };
+    let mut request = proto::CreateTopic { name, kind: proto::TopicKind::Stream as i32, settings, ..layout };
     let mut result = submit_raised(cx, request.clone(), validate_only).await;
     if result.as_ref().is_err_and(|error| untier_rejected(&mut request.settings, &[], error)) {
         all = configs::preview(proto::TopicKind::Stream, &request.settings)?;
         result = submit_raised(cx, request, validate_only).await;
     }
-    let (id, factor) = result.map_err(Failure::of_admin)?;
+    let (id, factor) =
+        result.map_err(if topic.assignments.is_empty() { Failure::of_admin } else { placement::failure })?;
     cx.with(|state| state.topics.remove(&topic.name));
     let configs = to_entries(&all, factor).into_iter().map(|entry| {
         CreatableTopicConfigs::default()
@@ -143,9 +158,7 @@ pub(crate) async fn create(cx: &Cx, request: &mut Reader) -> Result<Body> {
             name: topic.string()?,
             partitions: topic.i32()?,
             replication_factor: topic.i16()?,
-            has_assignments: !topic
-                .structs(|assignment| Ok((assignment.i32()?, assignment.array(Reader::i32)?)))?
-                .is_empty(),
+            assignments: topic.structs(|assignment| Ok((assignment.i32()?, assignment.array(Reader::i32)?)))?,
             configs: topic.structs(|config| Ok((config.string()?, config.nullable_string()?)))?,
         })
     })?;
@@ -249,14 +262,13 @@ pub(crate) async fn create_partitions(cx: &Cx, request: &mut Reader) -> Result<B
             check_writable(&name)?;
             let topic = topics::look_up(cx, &name).await.map_err(Failure::of_existing)?;
             let partitions = check_partitions(count, topic.partitions.len() as u32)?;
-            if !assignments.is_empty() {
-                return Err(no_assignments());
-            }
-            let add = proto::AddPartitions { name: topic.name, partitions, ..Default::default() };
+            let assignment = placement::of_new(cx, topic.partitions.len() as u32, &assignments).await?;
+            let failure = if assignment.is_empty() { Failure::of_admin } else { placement::failure };
+            let add = proto::AddPartitions { name: topic.name, partitions, assignment };
             if validate_only {
-                return validate(cx, Change::Expand(add)).await.map_err(Failure::of_admin);
+                return validate(cx, Change::Expand(add)).await.map_err(failure);
             }
-            cx.call::<_, proto::AddPartitionsOk>(add).await.map_err(Failure::of_admin)?;
+            cx.call::<_, proto::AddPartitionsOk>(add).await.map_err(failure)?;
             _ = elected(cx, &name, deadline).await;
             Ok(())
         };

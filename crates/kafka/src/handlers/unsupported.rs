@@ -32,14 +32,11 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::ShareGroupHeartbeat => failed!(ShareGroupHeartbeatResponse, why),
         ApiKey::ShareFetch => failed!(ShareFetchResponse, why),
         ApiKey::ShareAcknowledge => failed!(ShareAcknowledgeResponse, why),
-        ApiKey::AlterPartitionReassignments => failed!(AlterPartitionReassignmentsResponse, why),
-        ApiKey::ListPartitionReassignments => failed!(ListPartitionReassignmentsResponse, why),
         ApiKey::UpdateFeatures => failed!(UpdateFeaturesResponse, why),
         ApiKey::UnregisterBroker => failed!(UnregisterBrokerResponse, why),
         ApiKey::AddRaftVoter => failed!(AddRaftVoterResponse, why),
         ApiKey::RemoveRaftVoter => failed!(RemoveRaftVoterResponse, why),
         ApiKey::DescribeQuorum => failed!(DescribeQuorumResponse),
-        ApiKey::ElectLeaders if version > 0 => failed!(ElectLeadersResponse),
         ApiKey::AddPartitionsToTxn => failed!(AddPartitionsToTxnResponse),
         ApiKey::ListTransactions => failed!(ListTransactionsResponse),
         ApiKey::CreateDelegationToken => failed!(CreateDelegationTokenResponse),
@@ -90,7 +87,6 @@ fn reject_partitions(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::OffsetForLeaderEpoch if version < 2 => {
             (request.topics(|one| one.i32().map(drop))?, 2, if version < 1 { &[0xff; 8] } else { &[0xff; 12] })
         }
-        ApiKey::ElectLeaders => (numbers(request)?, 0, &[0xff; 2]),
         ApiKey::AlterReplicaLogDirs => {
             (request.structs(|one| one.string().and_then(|_path| numbers(one)))?.concat(), 0, &[])
         }

@@ -461,6 +461,7 @@ impl Config {
                     balances: values.word("placement.balance") == "auto",
                     max_moves_per_node: values.number("placement.max_moves_per_node") as u32,
                     move_bytes_per_second: values.number("placement.move_bytes_per_second"),
+                    move_throttle: values.number("placement.move_throttle"),
                     moves_paused: values.word("placement.moves") == "paused",
                     replace_after_ms: values.number("placement.replace_after"),
                 },

@@ -175,6 +175,7 @@ pub const SETTINGS: &[Setting] = &[
     runtime("placement.moves"),
     runtime("placement.max_moves_per_node"),
     runtime("placement.move_bytes_per_second"),
+    runtime("placement.move_throttle"),
     runtime("placement.replace_after"),
     with_flag(
         "--peer-listen",

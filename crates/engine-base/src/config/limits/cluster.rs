@@ -1,5 +1,8 @@
 //! The bounds and intervals of membership and placement.
 
+/// The least copy rate, in bytes per second.
+const MOVE_RATE_MIN: u64 = 64 << 10;
+
 /// The `cluster.*` and `placement.*` settings. The catalog leader's values decide.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClusterLimits {
@@ -15,6 +18,8 @@ pub struct ClusterLimits {
     pub max_moves_per_node: u32,
     /// The copy rate of a node. Each shard has an equal share.
     pub move_bytes_per_second: u64,
+    /// A temporary replacement for that rate; 0: none.
+    pub move_throttle: u64,
     /// Whether moves are paused.
     pub moves_paused: bool,
     /// How long a node may be down before its replicas are rebuilt elsewhere.
@@ -30,6 +35,7 @@ impl Default for ClusterLimits {
             balances: true,
             max_moves_per_node: 8,
             move_bytes_per_second: 64 << 20,
+            move_throttle: 0,
             moves_paused: false,
             replace_after_ms: 600_000,
         }
@@ -37,6 +43,11 @@ impl Default for ClusterLimits {
 }
 
 impl ClusterLimits {
+    /// The copy rate that applies, in bytes per second.
+    pub fn move_rate(&self) -> u64 {
+        if self.move_throttle == 0 { self.move_bytes_per_second } else { self.move_throttle.max(MOVE_RATE_MIN) }
+    }
+
     /// The interval between a node's heartbeats.
     pub fn heartbeat_ms(&self) -> u64 {
         (self.node_timeout_ms / 6).min(HEARTBEAT_MS_MAX)

@@ -264,6 +264,14 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         limits.cluster.move_bytes_per_second: u64,
         "Maximum rate at which a node copies replicas that move to it; it must exceed their publish rate."
     ),
+    number!(
+        "placement.move_throttle",
+        Plain::Bytes { min: 0, max: 64 << 30, multiple_of: 1 },
+        "0B",
+        limits.cluster.move_throttle: u64,
+        "A rate of at least 64KiB that replaces placement.move_bytes_per_second; Kafka's reassignment tool sets and \
+         removes it. 0: none."
+    ),
     RuntimeSetting {
         name: "placement.moves",
         kind: Plain::Choice(&["running", "paused"]),

@@ -27,7 +27,7 @@ impl Pacer {
         self.waiting.retain(|(other, _)| *other != id);
         if is_free {
             self.free_at = MonoTime(now.0 + cost_ns(node, move_chunk_bytes(node)));
-            self.rate = node.limits.cluster.move_bytes_per_second;
+            self.rate = node.limits.cluster.move_rate();
         } else {
             self.waiting.push_back((id, leader));
         }
@@ -54,16 +54,15 @@ impl Pacer {
     }
 
     fn free_at(&self, node: &NodeConfig) -> MonoTime {
-        if self.rate == node.limits.cluster.move_bytes_per_second { self.free_at } else { MonoTime(0) }
+        if self.rate == node.limits.cluster.move_rate() { self.free_at } else { MonoTime(0) }
     }
 }
 
 /// A chunk occupies the shards and the disk in one burst, and publishes wait behind it. So it is as small as the rate allows.
 pub(crate) fn move_chunk_bytes(node: &NodeConfig) -> usize {
-    ((node.limits.cluster.move_bytes_per_second / CHUNKS_PER_SECOND) as usize)
-        .clamp(CHUNK_BYTES_MIN, TRANSFER_CHUNK_BYTES)
+    ((node.limits.cluster.move_rate() / CHUNKS_PER_SECOND) as usize).clamp(CHUNK_BYTES_MIN, TRANSFER_CHUNK_BYTES)
 }
 
 fn cost_ns(node: &NodeConfig, bytes: usize) -> u64 {
-    bytes as u64 * 1_000_000_000 / node.limits.cluster.move_bytes_per_second.max(1) * u64::from(node.shards)
+    bytes as u64 * 1_000_000_000 / node.limits.cluster.move_rate().max(1) * u64::from(node.shards)
 }
