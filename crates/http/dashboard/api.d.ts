@@ -297,6 +297,8 @@ declare namespace Api {
     state: string;
     generation: number;
     lag: number;
+    /** Absent before 0.7.0. */
+    total_lag?: number | null;
     unavailable_partitions: number;
     members: Member[];
     partitions: Progress[];

@@ -35,7 +35,7 @@ pub(super) fn description_text(group: &GroupDescription) -> String {
         state_text(summary),
         summary.generation,
         output::count(members.len() as u64, "member"),
-        total_lag(group).map_or_else(|| "unknown".into(), |lag| lag.to_string()),
+        group.total_lag().map_or_else(|| "unknown".into(), |lag| lag.to_string()),
         output::count(unowned(group) as u64, "unowned partition"),
     )];
     if !members.is_empty() {
@@ -61,8 +61,7 @@ pub(super) fn description_text(group: &GroupDescription) -> String {
             .push(output::table(["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "OWNER"], partitions.iter().map(row)));
     }
     if partitions.iter().any(|progress| progress.high_watermark.is_none()) {
-        sections
-            .push("END is unknown if the partition is unavailable, or if this login may not read its topic.".into());
+        sections.push("END is unknown while a partition is unavailable.".into());
     }
     sections.join("\n\n")
 }
@@ -87,7 +86,7 @@ pub(super) fn description_json(group: &GroupDescription) -> Value {
     });
     json!({
         "group": group.summary.name, "state": state(&group.summary), "generation": group.summary.generation,
-        "lag": total_lag(group), "unowned_partitions": unowned(group), "protocol_type": protocol_type(&group.summary),
+        "lag": group.total_lag(), "unowned_partitions": unowned(group), "protocol_type": protocol_type(&group.summary),
         "kafka_id": group_id::of_name(&group.summary.name),
         "members": members.collect::<Value>(), "partitions": partitions.collect::<Value>(),
     })
@@ -104,13 +103,6 @@ pub(super) fn offsets_json(group: &str, dry_run: bool, offsets: &[(TopicPartitio
         .iter()
         .map(|(named, offset)| json!({ "topic": *named.topic, "partition": named.partition, "offset": offset.0 }));
     json!({ "group": group, "dry_run": dry_run, "partitions": partitions.collect::<Value>() })
-}
-
-/// The sum of the known lags. Unknown while a partition is unavailable, or if no lag is known.
-fn total_lag(group: &GroupDescription) -> Option<u64> {
-    let has_any = group.partitions.iter().any(|one| one.lag.is_some());
-    let counted = group.partitions.iter().filter(|one| !has_any || one.lag.is_some() || one.high_watermark.is_none());
-    counted.map(|one| one.lag).sum()
 }
 
 fn unowned(group: &GroupDescription) -> usize {

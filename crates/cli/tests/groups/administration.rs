@@ -160,3 +160,19 @@ fn the_coordinator_itself_rejects_joins_and_commits_without_the_subscribe_permis
     assert_eq!(raw.ask::<_, proto::CommitOffsetsOk>(&commit).unwrap_err().kind, ErrorKind::Forbidden);
     assert_eq!(fixture.json("group describe g")["lag"], 6);
 }
+
+#[test]
+fn any_grant_on_a_topic_shows_the_lag_in_it() {
+    let fixture = Fixture::new(1);
+    fixture.produce("t", 0..10);
+    fixture.consume("t --group g --max 3");
+    for (name, grant, lag) in [
+        ("manager", "manage:topic:*/*/*", json!(7)),
+        ("publisher", "publish:topic:t", json!(7)),
+        // It sees the group, but none of its topics.
+        ("stranger", "view:group:g", json!(null)),
+    ] {
+        let key = fixture.run(&format!("key create {name} --grant {grant} --quiet"));
+        assert_eq!(fixture.json(&format!("group describe g --api-key {}", key.trim()))["lag"], lag, "{name}");
+    }
+}

@@ -45,8 +45,23 @@ impl Client {
         partition: u32,
         timestamp_ms: Option<i64>,
     ) -> Result<Bounds, ClientError> {
-        let request =
-            proto::ListOffsets { topic_id: self.id_of(topic)?, partition, timestamp_ms, ..Default::default() };
+        let topic_id = self.id_of(topic)?;
+        self.request_bounds(proto::ListOffsets { topic_id, partition, timestamp_ms, ..Default::default() }).await
+    }
+
+    /// Like [`bounds`](Self::bounds), for a caller that will not read the records. Any grant on the topic is enough.
+    pub(super) async fn monitor_bounds(
+        &self,
+        topic: &Topic,
+        partition: u32,
+        timestamp_ms: Option<i64>,
+    ) -> Result<Bounds, ClientError> {
+        let topic_id = self.id_of(topic)?;
+        let request = proto::ListOffsets { topic_id, partition, timestamp_ms, is_monitor: true, ..Default::default() };
+        self.request_bounds(request).await
+    }
+
+    async fn request_bounds(&self, request: proto::ListOffsets) -> Result<Bounds, ClientError> {
         let ok: proto::ListOffsetsOk = self.call(&request, Resend::Safe).await?;
         Ok(Bounds {
             earliest: Offset(ok.earliest_offset),

@@ -22,8 +22,9 @@ export async function describeGroup(name, signal) {
   const group = await get(pathOf("groups", name), signal);
   const { points } = await readHistory({ group: group.name, topic: topicsOf(group) }, "recent", signal);
   const isUnavailable = group.unavailable_partitions > 0;
-  // The API's total is 0 if no partition's lag is known, as in a Kafka group that has not committed yet.
-  const isUnknown = group.partitions.length > 0 && group.partitions.every((one) => one.lag === null);
+  // The API's `lag` is 0 if no partition's lag is known, as in a Kafka group that has not committed yet.
+  const expectsLag = group.partitions.length > 0 || group.total_lag === null;
+  const isUnknown = expectsLag && group.partitions.every((one) => one.lag === null);
   const lag = isUnknown ? undefined : group.lag;
   // An empty partition has no lag, with or without a committed offset.
   const lacksLag = group.partitions.some((one) => one.lag === null && one.high_watermark !== 0);

@@ -77,6 +77,8 @@ response! {
 }
 response! {
     ConsumerGroup from group: GroupDescription {
+        /// The sum of the partitions' lags; null while one is unavailable, or if no lag is known.
+        total_lag: Option<u64> = group.total_lag(),
         /// The group's id for Kafka clients, if it differs from its name.
         #[serde(skip_serializing_if = "Option::is_none")]
         group_id: Option<String> = names::kafka_id(&group.summary.name),
@@ -85,7 +87,7 @@ response! {
         generation: u64 = group.summary.generation,
         /// Such as `consumer` while its members are Kafka clients.
         protocol_type: Option<String> = text(group.summary.protocol_type),
-        /// The sum over the available partitions.
+        /// The sum over the available partitions, and 0 if no lag is known. Prefer `total_lag`.
         lag: u64 = group.partitions.iter().filter_map(|one| one.lag).sum(),
         /// The partitions whose lag is unknown. Unless this is 0, `lag` is only a lower bound.
         unavailable_partitions: u32 = group.partitions.iter().filter(|one| one.high_watermark.is_none()).count() as u32,

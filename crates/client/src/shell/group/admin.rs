@@ -54,6 +54,19 @@ pub struct GroupDescription {
     pub partitions: Vec<PartitionProgress>,
 }
 
+impl GroupDescription {
+    /// Returns the sum of the partitions' known lags. It is `None` while a partition is unavailable, and if the group
+    /// has topics but no lag is known.
+    pub fn total_lag(&self) -> Option<u64> {
+        if self.partitions.iter().any(|one| one.high_watermark.is_none()) {
+            return None;
+        }
+        let known = self.partitions.iter().filter_map(|one| one.lag).reduce(u64::saturating_add);
+        // The summary also has the topics that the caller may not see.
+        known.or((self.partitions.is_empty() && self.summary.topics.is_empty()).then_some(0))
+    }
+}
+
 /// A member of a consumer group.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
@@ -192,7 +205,7 @@ impl Groups {
         let committed: BTreeMap<(u64, u32), Offset> =
             described.offsets.iter().map(|at| ((at.topic_id, at.partition), Offset(at.offset))).collect();
         let bounds = self.look_up(&topics, None, |client, topic, partition| async move {
-            tokio::time::timeout(LOOKUP_TIMEOUT, client.bounds(&topic, partition, None)).await.ok()?.ok()
+            tokio::time::timeout(LOOKUP_TIMEOUT, client.monitor_bounds(&topic, partition, None)).await.ok()?.ok()
         });
         let is_kafka = described.members.iter().any(|member| member.classic.is_some() || member.consumer.is_some());
         let progress = |(partition, id, bounds): (TopicPartition, PartitionId, Option<Bounds>)| {
@@ -351,7 +364,7 @@ fn name_member(member: &proto::GroupMember, names: &BTreeMap<u64, Arc<str>>) -> 
 /// The offset that a position currently denotes in a partition.
 async fn resolve(client: &Client, topic: &Topic, partition: u32, to: &Start) -> Result<Option<Offset>, ClientError> {
     let time = if let Start::Time(ms) = to { Some(*ms) } else { None };
-    let bounds = client.bounds(topic, partition, time).await?;
+    let bounds = client.monitor_bounds(topic, partition, time).await?;
     let Bounds { earliest, high_watermark, stable_offset, at, .. } = bounds;
     let offset = match to {
         Start::Earliest => Some(earliest),
