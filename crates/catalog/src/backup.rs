@@ -75,7 +75,7 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
         let history = topic.amqp.as_ref().and_then(|queue| queue.ttl_history);
         topic.work_groups.values().any(|group| group.is_limited) || history.is_some_and(|one| one.is_last_replaced)
     });
-    let needed = if is_level_1 {
+    let needed = if is_level_1 || of_access & features::LEVEL_1 != 0 {
         features::LEVEL_1
     } else if suspends || of_access & QUEUE_MIGRATION != 0 {
         QUEUE_MIGRATION

@@ -40,6 +40,8 @@ pub enum Action {
     Replicate,
     /// Every one of Kafka's operations on the resource.
     All,
+    /// Move and delete a group's offsets without reading its topics. Kafka has no such operation.
+    Reset,
 }
 
 impl Action {
@@ -59,7 +61,7 @@ impl Action {
     ];
     pub(super) const PERMISSIONS: &[Self] = &[Self::Configure, Self::Write, Self::Read];
     pub(super) const ON_GROUPS: &[Self] =
-        &[Self::Read, Self::View, Self::Delete, Self::Configure, Self::Inspect, Self::All];
+        &[Self::Read, Self::View, Self::Delete, Self::Configure, Self::Inspect, Self::All, Self::Reset];
     pub(super) const ON_KAFKA: &[Self] =
         &[Self::Create, Self::Alter, Self::View, Self::Configure, Self::Inspect, Self::Replicate, Self::All];
     pub(super) const ON_TRANSACTIONS: &[Self] = &[Self::Publish, Self::View, Self::All];
@@ -86,6 +88,7 @@ impl Action {
             Self::Inspect => "inspect",
             Self::Replicate => "replicate",
             Self::All => "all",
+            Self::Reset => "reset",
         }
     }
 
@@ -95,7 +98,7 @@ impl Action {
             (Self::Publish, Self::Write)
             | (Self::Subscribe, Self::Read)
             | (Self::Manage, Self::Create | Self::Delete | Self::Alter | Self::Configure) => true,
-            (Self::All, Self::Subscribe | Self::Manage) => false,
+            (Self::All, Self::Subscribe | Self::Manage | Self::Reset) => false,
             (Self::All, _) => true,
             _ => self == other,
         }
@@ -104,7 +107,7 @@ impl Action {
     /// Whether it allows the other one on a group, a transactional id or Kafka's cluster resource, as in Kafka.
     pub(super) fn implies(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Read | Self::Publish | Self::Delete | Self::Alter, Self::View)
+            (Self::Read | Self::Publish | Self::Delete | Self::Alter | Self::Reset, Self::View)
             | (Self::Configure, Self::Inspect) => true,
             _ => self.includes(other),
         }
@@ -157,7 +160,7 @@ impl TopicRights {
             Action::Manage => 0b0011_1100 | MANAGE_ONLY,
             Action::View | Action::Inspect => 0b1000_0000,
             Action::All => Self::OPERATIONS & !MANAGE_ONLY,
-            Action::Assume | Action::Replicate => 0,
+            Action::Assume | Action::Replicate | Action::Reset => 0,
         })
     }
 
@@ -179,7 +182,7 @@ impl TopicRights {
         match action {
             Action::View => self.0 & Self::VISIBLE != 0,
             Action::Inspect => self.0 & Self::SETTINGS != 0,
-            Action::Assume | Action::Replicate => false,
+            Action::Assume | Action::Replicate | Action::Reset => false,
             action => (self | Self::only(action)) == self,
         }
     }

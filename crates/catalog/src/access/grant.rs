@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 use super::action::{Action, TopicRights};
 use super::tenant::tenant_of;
 use crate::amqp::Pattern;
-use crate::features::{AMQP_POLICIES, PROVISIONING, QUEUE_MIGRATION, SHARE_GROUPS, TENANTS};
+use crate::features::{AMQP_POLICIES, LEVEL_1, PROVISIONING, QUEUE_MIGRATION, SHARE_GROUPS, TENANTS};
 use crate::group_id::escape;
 
 /// The start of a Deny rule.
@@ -132,9 +132,9 @@ impl Grant {
                 let message = format!(
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
                      in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
-                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:exchange:NAME, a \
-                     RabbitMQ permission such as read:amqp:TENANT/NAMESPACE/REGEX, or a grant for a Kafka ACL, \
-                     such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
+                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:exchange:NAME, \
+                     reset:group:NAME, a RabbitMQ permission such as read:amqp:TENANT/NAMESPACE/REGEX, or a grant for a \
+                     Kafka ACL, such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))
@@ -233,6 +233,7 @@ impl Grant {
     /// The cluster [feature](crate::features) without which an older build could not parse it, or 0.
     pub fn feature(&self) -> u64 {
         match self.object {
+            _ if self.action == Action::Reset => LEVEL_1,
             Object::Kafka(_) | Object::Denied(_) => SHARE_GROUPS,
             Object::Group(_) if matches!(self.action, Action::Configure | Action::Inspect) => SHARE_GROUPS,
             Object::Topic(_) if self.is_fine_grained() => PROVISIONING,

@@ -176,3 +176,30 @@ fn any_grant_on_a_topic_shows_the_lag_in_it() {
         assert_eq!(fixture.json(&format!("group describe g --api-key {}", key.trim()))["lag"], lag, "{name}");
     }
 }
+
+#[test]
+fn the_reset_grant_moves_offsets_without_reading_records() {
+    let fixture = Fixture::new(1);
+    fixture.produce("t", 0..10);
+    fixture.consume("t --group g --max 3");
+    let login = |name: &str, grants: &str| {
+        let key = fixture.run(&format!("key create {name} --grant {} --quiet", grants.replace(' ', " --grant ")));
+        format!("--api-key {}", key.trim())
+    };
+    let ops = login("ops", "manage:topic:*/*/* reset:group:*/*/*");
+    fixture.run(&format!("group reset g --to last:2 {ops}"));
+    for line in ["consume t", "consume t --group g", "group delete g"] {
+        assert_eq!(fixture.error(&format!("{line} {ops}"), 1).0, "forbidden", "{line}");
+    }
+    for (name, grants) in [
+        ("manager", "manage:cluster:* manage:topic:*/*/* all:group:*/*/*"),
+        ("other-group", "manage:topic:t reset:group:h"),
+        ("other-topic", "manage:topic:u reset:group:g"),
+        ("denied-read", "manage:topic:t reset:group:g deny-read:group:g"),
+        ("denied-reset", "subscribe:topic:t deny-reset:group:g"),
+    ] {
+        let line = format!("group reset g --topic t --to earliest {}", login(name, grants));
+        assert_eq!(fixture.error(&line, 1).0, "forbidden", "{name}");
+    }
+    assert_eq!(fixture.consume("t --group g"), all(8..10));
+}

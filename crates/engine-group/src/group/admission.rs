@@ -2,13 +2,13 @@
 //! the group's state names are authorized by the coordinator.
 
 use lockgate_catalog::TopicKind;
-use lockgate_catalog::access::Action;
+use lockgate_catalog::access::{Action, Principal};
 use lockgate_catalog::features::{
     CONSUMER_PROTOCOL, KAFKA, LEVEL_1, NEGATIVE_OFFSETS, OFFSETS_TOPIC as OFFSETS_FEATURE, TRANSACTIONS,
 };
 use lockgate_catalog::view::TopicView;
 use lockgate_engine_base::admission::{
-    Admission, Admitted, Source, at_most, check_feature, check_mirror, find_partition, invalid, page,
+    Admission, Admitted, Source, at_most, check_feature, check_mirror, check_open, find_partition, invalid, page,
 };
 use lockgate_engine_base::api::{GroupOp, GroupRequest, Heartbeat, PartitionRequest, ServiceRequest};
 use lockgate_wire::group::{
@@ -78,8 +78,36 @@ pub(super) fn permission(op: &GroupOp) -> Action {
     }
 }
 
+/// Whether it moves or deletes offsets from outside the group.
+fn is_reset(op: &GroupOp) -> bool {
+    match op {
+        GroupOp::Commit { member, producer, offsets, .. } => {
+            member.is_empty() && producer.is_none() && offsets.iter().all(|offset| offset.copy_number == 0)
+        }
+        GroupOp::DeleteOffsets(_) => true,
+        _ => false,
+    }
+}
+
+/// Like [`permission`], except that a principal with `reset:group` uses that grant for a reset.
+pub(super) fn permission_of(principal: Option<&Principal>, group: &str, op: &GroupOp) -> Action {
+    let uses_reset = is_reset(op) && principal.is_some_and(|own| own.has_group_grant(Action::Reset, group));
+    if uses_reset { Action::Reset } else { permission(op) }
+}
+
+/// A reset is forbidden by a Deny rule against `reset`, and by one against the action that `reset` stands in for.
+fn authorize_op(admission: &Admission<'_>, group: &TopicName, op: &GroupOp) -> Result<()> {
+    let action = permission_of(admission.identity.principal().map(|own| &**own), group.as_str(), op);
+    authorize(admission, group, action)?;
+    if is_reset(op) {
+        admission.identity.check_group_not_denied(group.as_str(), permission(op))?;
+        admission.identity.check_group_not_denied(group.as_str(), Action::Reset)?;
+    }
+    Ok(())
+}
+
 pub(super) fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
-    authorize(admission, group, permission(&op))?;
+    authorize_op(admission, group, &op)?;
     let partitions = admission.view.topic_by_name(GROUPS_TOPIC).map(|topic| topic.partitions.len() as u32);
     let coordinator = partitions.map_or(at.1, |count| coordinator_among(group, count));
     // Clients up to 0.5.0 assume the smallest count.
@@ -89,9 +117,9 @@ pub(super) fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &Topic
     admit(admission, (at.0, coordinator), group.to_string(), op)
 }
 
-/// A stream or queue of the group's namespace that the session may read.
-fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Result<&'a TopicView> {
-    let topic = admission.identity.topic(admission.view, id, Action::Subscribe)?;
+/// A stream or queue of the group's namespace on which the session has the `needed` right.
+fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64, needed: Action) -> Result<&'a TopicView> {
+    let topic = check_open(admission.view, admission.identity.topic(admission.view, id, needed)?)?;
     let name = TopicName::parse(&topic.name)?;
     if (name.tenant(), name.namespace()) != (group.tenant(), group.namespace()) {
         let namespace = format!("{}/{}", name.tenant(), name.namespace());
@@ -106,13 +134,21 @@ fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Resul
 }
 
 /// The same for a Kafka consumer, which may also read `__consumer_offsets`.
-fn kafka_topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Result<&'a TopicView> {
+fn kafka_topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64, needed: Action) -> Result<&'a TopicView> {
     match admission.view.topic(TopicId(id)).filter(|topic| topic.is_system()) {
         Some(system) => {
             check_offsets_topic(admission, &format!("{}/{}", group.tenant(), group.namespace()))?;
             Ok(system)
         }
-        None => topic(admission, group, id),
+        None => topic(admission, group, id, needed),
+    }
+}
+
+/// What an operation that changes offsets needs on their topics.
+fn needed_on_topics(admission: &Admission<'_>, group: &TopicName, op: &GroupOp) -> Action {
+    match permission_of(admission.identity.principal().map(|own| &**own), group.as_str(), op) {
+        Action::Reset => Action::View,
+        _ => Action::Subscribe,
     }
 }
 
@@ -151,7 +187,7 @@ pub fn heartbeat(admission: &mut Admission<'_>, body: &proto::GroupHeartbeat) ->
     }
     at_most("topics of one member", body.topics.len() as u64, MAX_TOPICS as u64)?;
     for id in &body.topics {
-        if let TopicView { kind: TopicKind::Queue, name, .. } = topic(admission, &group, *id)? {
+        if let TopicView { kind: TopicKind::Queue, name, .. } = topic(admission, &group, *id, Action::Subscribe)? {
             return Err(invalid(format!(
                 "topic {name} is a queue; read it with a work group, such as by `lockgate queue take`"
             )));
@@ -193,8 +229,11 @@ pub fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Res
     if body.offsets.is_empty() {
         return Err(invalid("a commit needs at least one offset"));
     }
+    let proto::CommitOffsets { member, instance, epoch, offsets, producer, is_kafka, .. } = body.clone();
+    let op = GroupOp::Commit { member, instance, epoch, offsets, producer, is_kafka };
+    let needed = needed_on_topics(admission, &group, &op);
     for offset in &body.offsets {
-        find_partition(kafka_topic(admission, &group, offset.topic_id)?, offset.partition)?;
+        find_partition(kafka_topic(admission, &group, offset.topic_id, needed)?, offset.partition)?;
         if offset.copy_number > 0 {
             check_mirror(admission.identity.topic(admission.view, offset.topic_id, Action::Configure)?)?;
             if !body.member.is_empty() || body.producer.is_some() {
@@ -215,8 +254,6 @@ pub fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Res
     if body.producer.is_some() {
         check_feature(admission, TRANSACTIONS)?;
     }
-    let proto::CommitOffsets { member, instance, epoch, offsets, producer, is_kafka, .. } = body.clone();
-    let op = GroupOp::Commit { member, instance, epoch, offsets, producer, is_kafka };
     admit_for(admission, (body.topic_id, body.partition), &group, op)
 }
 
@@ -235,10 +272,12 @@ pub fn list(admission: &Admission<'_>, body: &proto::ListGroups) -> Result {
 
 pub fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets) -> Result {
     let group = group_name(&body.group)?;
-    authorize(admission, &group, Action::Delete)?;
-    body.offsets.iter().try_for_each(|offsets| kafka_topic(admission, &group, offsets.topic_id).map(drop))?;
+    let op = GroupOp::DeleteOffsets(body.offsets.clone());
+    authorize_op(admission, &group, &op)?;
+    let needed = needed_on_topics(admission, &group, &op);
+    body.offsets.iter().try_for_each(|offsets| kafka_topic(admission, &group, offsets.topic_id, needed).map(drop))?;
     check_feature(admission, KAFKA)?;
-    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
+    admit_for(admission, (body.topic_id, body.partition), &group, op)
 }
 
 pub fn rewind_offsets(admission: &Admission<'_>, body: &proto::RewindOffsets) -> Result {
@@ -257,7 +296,7 @@ pub fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup) -> Res
         Step::Join(join) => {
             check_member_id(&body.member)?;
             at_most("topics of one member", join.topics.len() as u64, MAX_CLASSIC_TOPICS as u64)?;
-            join.topics.iter().try_for_each(|id| kafka_topic(admission, &group, *id).map(drop))?;
+            join.topics.iter().try_for_each(|id| kafka_topic(admission, &group, *id, Action::Subscribe).map(drop))?;
             join.topics.sort_unstable();
             join.topics.dedup();
             join.session_timeout_ms = timeout("session", join.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?;

@@ -15,6 +15,8 @@ const PERMISSIONS = {
   "subscribe:topic": "Subscribe to topics",
   "publish:topic": "Publish to topics",
   "manage:topic": "Manage topics",
+  "reset:group": "Reset consumer groups",
+  "delete:group": "Delete consumer groups",
   "publish:exchange": "Publish to exchanges",
   "configure:amqp": "AMQP: configure",
   "write:amqp": "AMQP: write",
@@ -44,6 +46,7 @@ const TARGETS = {
       return ["*/*/*", `${tenant}/*/*`, `${tenant}/${namespace}/*`, relabel(name)];
     },
   },
+  group: { placeholder: "group or pattern", names: () => ["*/*/*"] },
   namespace: {
     placeholder: "TENANT/NAMESPACE",
     path: "tenants",

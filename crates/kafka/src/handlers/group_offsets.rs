@@ -114,6 +114,9 @@ pub(super) async fn commit_offsets(cx: &Cx, committer: Committer, requested: ByT
     let (is_rejected, has_hidden_topic) = (has(of_group), has(of_topic));
     // The engine rejects a commit as a whole. Kafka checks the group first, and then commits the readable topics.
     let Some(login) = Authorized::load_if(cx, is_rejected || has_hidden_topic).await else { return codes };
+    if !is_rejected && login.may_reset(cx, &committer.group) {
+        return codes;
+    }
     if login.check_group(cx, Action::Read, &committer.group).is_err() {
         return fail_all(requested, of_group);
     }
@@ -375,7 +378,9 @@ pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let (login, mut response) = (Authorized::load_if(cx, true).await, OffsetDeleteResponse::default());
     for (name, partitions) in requested {
         let topic = match &login {
-            Some(login) if !login.may_read(cx, &name) => Err(Failure::new(Code::TopicAuthorizationFailed, "")),
+            Some(login) if !login.may_read(cx, &name) && !login.may_reset(cx, &group) => {
+                Err(Failure::new(Code::TopicAuthorizationFailed, ""))
+            }
             _ => topic_with(cx, &name, Some(i32::MAX)).await,
         };
         let valid = partitions.iter().map(|(index, ())| *index).filter(|index| check_partition(&topic, *index).is_ok());

@@ -126,6 +126,15 @@ impl Authorized {
         rights.allow(Action::Read)
     }
 
+    /// Whether it has `reset:group` for this id, and so may change the offsets of topics that it cannot read.
+    pub(super) fn may_reset(&self, cx: &Cx, id: &str) -> bool {
+        let name = group_ids::to_native(&cx.view(), &self.namespace, id);
+        match (&self.principal, name) {
+            (Some(own), Ok(name)) => own.has_group_grant(Action::Reset, name.as_str()),
+            _ => false,
+        }
+    }
+
     /// An invalid id passes, and gets its own error later.
     pub(super) fn check_group(&self, cx: &Cx, action: Action, id: &str) -> Outcome<()> {
         let name = group_ids::to_native(&cx.view(), &self.namespace, id);

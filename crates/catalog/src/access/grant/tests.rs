@@ -157,3 +157,12 @@ fn an_invalid_namespace_is_reported_as_it_was_written() {
     let message = Grant::parse("manage:namespace:*/*").unwrap_err().message;
     assert!(message.contains("`*/*`") && message.contains("manage:tenant:"), "{message}");
 }
+
+#[test]
+fn only_its_own_grant_allows_a_reset() {
+    let allows = |text: &str, action| grant(text).allows_group(action, "default/default/g");
+    assert!(allows("reset:group:g", Action::Reset) && allows("reset:group:g", Action::View));
+    assert!(!allows("reset:group:g", Action::Read) && !allows("reset:group:g", Action::Delete));
+    assert!(!allows("all:group:g", Action::Reset));
+    assert_eq!(["reset:group:g", "deny-reset:group:g"].map(|text| grant(text).feature()), [LEVEL_1; 2]);
+}

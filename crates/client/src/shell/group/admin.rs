@@ -24,7 +24,8 @@ const MAX_LOOKUPS: usize = 128;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Lists, describes, resets and deletes consumer groups. Created cheaply by [`Client::groups`]. Changing a
-/// group needs the `subscribe` permission on its topics, and viewing it needs any permission on each.
+/// group needs the `subscribe` permission on its topics, and viewing it needs any permission on each. With
+/// `reset:group:NAME`, any permission on the topics is also enough to move or delete its offsets.
 ///
 /// Cancel safety: a change whose future is dropped may still be applied.
 #[derive(Clone)]

@@ -89,7 +89,7 @@ impl Coordinator {
             GroupOp::Consumer(beat) => beat.epoch == JOIN_EPOCH,
             op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
         };
-        let permission = super::admission::permission(&request.op);
+        let permission = super::admission::permission_of(access.principal, &name, &request.op);
         if let Some(group) = groups.get(&name).filter(|_| needs_topics) {
             let is_deletion = matches!(request.op, GroupOp::Delete | GroupOp::DeleteOffsets(_));
             let topics = if is_deletion { group.topics() } else { access.deciding_topics(permission, group) };

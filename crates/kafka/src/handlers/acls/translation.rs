@@ -153,6 +153,7 @@ impl Translator {
             "view:cluster" => return partial(CLUSTER, CLUSTER_NAME, vec![DESCRIBE]),
             "manage:cluster" => return partial(CLUSTER, CLUSTER_NAME, vec![ALTER, ALTER_CONFIGS]),
             "manage:tenant" | "manage:namespace" => return partial(TOPIC, "*", on_topics("*")),
+            "reset:group" => return None,
             _ => {}
         }
         let pattern = full.splitn(3, '/').nth(2)?;
@@ -311,5 +312,6 @@ mod tests {
         assert_eq!(listed("subscribe:topic:t/*/a"), Some(false));
         assert_eq!(listed("manage:tenant:t"), Some(false));
         assert_eq!(listed("read:group:t/other/a"), None);
+        assert_eq!(listed("reset:group:t/n/a"), None);
     }
 }
