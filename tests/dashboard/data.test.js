@@ -269,6 +269,23 @@ test("a consumer group shows its lag, and is reset", async (t) => {
   await stated(page, "1 committed offset.");
 });
 
+test("a group's offsets in one topic are deleted", async (t) => {
+  const { server } = fixture;
+  const topics = ["current", "retired"];
+  for (const name of topics) {
+    await server.createTopic(name);
+    await server.publish(name, [{ value: "a" }]);
+  }
+  await server.api("POST", `${pathOf("moved-on", "groups")}/reset`, { to: "earliest", topics });
+  const page = await fixture.open(t, "groups");
+  await page.getByRole("link", { name: "moved-on" }).click();
+  assert.equal(await tile(page, "Lag"), "2");
+  await click(page, "Delete offsets");
+  await stated(page, "deletes 1 committed offset.");
+  await fillDialog(page, { Topic: "retired" }, "Delete offsets");
+  await until("a lag of 1", async () => (await tile(page, "Lag")) === "1");
+});
+
 test("the lag trend covers the last minute", () => {
   const trend = (...lags) => lagTrend(lags.map((lag, at) => ({ time: at * 30_000, backlog: lag })));
   assert.deepEqual([trend(9000, 0, 30, 60), trend(120, 60, 0), trend(7, 7, 7)], [1, -2, 0]);

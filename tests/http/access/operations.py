@@ -254,6 +254,7 @@ OPERATIONS = {
     "get_consumer_group": of_group(any_grant),
     "reset_consumer_group": of_group(subscriber, body={"to": "earliest", "topics": ["orders"]}),
     "delete_consumer_group": of_group(subscriber),
+    "delete_consumer_group_offsets": Operation(subscriber, "consumer_group", {"group": "$name", "topic": "orders"}),
     # AMQP
     "list_amqp_exchanges": of_cluster(authenticated),
     "list_amqp_bindings": of_cluster(authenticated),

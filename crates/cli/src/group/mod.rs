@@ -33,6 +33,14 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         if_exists: bool,
     },
+    /// Delete a group's offsets in a topic that it no longer reads
+    DeleteOffsets {
+        /// Group name, or Kafka group id
+        group: Name,
+        /// The topic, which no member may be reading
+        #[arg(short, long, value_name = "TOPIC")]
+        topic: Name,
+    },
     /// Delete all groups without members that are old or match a pattern, and their offsets
     Prune(prune::PruneArgs),
 }
@@ -73,6 +81,7 @@ pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
         }
         GroupCommand::Prune(args) => prune::run(args, &client, global).await,
         GroupCommand::Reset(args) => reset(args, &client, global).await,
+        GroupCommand::DeleteOffsets { group, topic } => delete_offsets(&group, &topic, &client, global).await,
         GroupCommand::Delete { group, if_exists } => {
             let delete = async {
                 // Repeating the deletion of the group `a/b` must not reach a Kafka group with that id.
@@ -101,4 +110,11 @@ async fn reset(args: ResetArgs, client: &Client, global: &Global) -> Result<(), 
         return output::print(global, text, json);
     }
     output::confirm(global, text, json)
+}
+
+async fn delete_offsets(group: &Name, topic: &Name, client: &Client, global: &Global) -> Result<(), Failure> {
+    let stored = group.group(client, None).await?;
+    let partitions = client.groups().delete_offsets(stored, topic.topic(client).await?).await?;
+    let text = || format!("deleted {} of group {group} in {topic}", output::count(partitions.len() as u64, "offset"));
+    output::confirm(global, text, || json!({ "group": stored, "topic": topic.stored(), "partitions": partitions }))
 }

@@ -203,3 +203,26 @@ fn the_reset_grant_moves_offsets_without_reading_records() {
     }
     assert_eq!(fixture.consume("t --group g"), all(8..10));
 }
+
+#[test]
+fn delete_offsets_removes_only_a_topic_that_no_member_reads() {
+    let fixture = Fixture::new(1);
+    fixture.run("topic create u --partitions 2");
+    fixture.produce("t", 0..10);
+    fixture.produce("u", 0..10);
+    fixture.run("group reset g --topic t --topic u --to earliest");
+    let _member = fixture.member("member", "");
+    fixture.wait_for_group("only u has lag", |group| group["lag"] == 10);
+    assert_eq!(fixture.error("group delete-offsets g --topic t", 1).0, "group_not_empty");
+
+    let delete_as = |name: &str, grant: &str| {
+        let key = fixture.run(&format!("key create {name} --grant manage:topic:* --grant {grant} --quiet"));
+        format!("group delete-offsets g --topic u --api-key {}", key.trim())
+    };
+    assert_eq!(fixture.error(&delete_as("manager", "all:group:g"), 1).0, "forbidden");
+    let delete = delete_as("ops", "reset:group:g");
+    assert_eq!(fixture.json(&delete)["partitions"], json!([0, 1]));
+    assert_eq!(fixture.json(&delete)["partitions"], json!([]));
+    let group = fixture.json("group describe g");
+    assert!(group["lag"] == 0 && array(&group["partitions"]).len() == 1, "{group}");
+}

@@ -96,6 +96,12 @@ export const may = {
     may.manageCluster() ||
     may.topic("manage", `${namespace}/*`) ||
     hasGrant((action, kind) => kind === "transaction" && action !== "view"),
+  /** Whether it has this grant on a consumer group. @param {"reset" | "delete"} wanted @param {string} name */
+  group: (wanted, name) =>
+    hasGrant((action, kind, pattern) => {
+      const applies = action === wanted || (action === "all" && wanted === "delete");
+      return kind === "group" && applies && covers(pattern, name);
+    }),
   /** @param {"publish" | "subscribe" | "manage"} wanted @param {string} [name] Default: any topic. */
   topic: (wanted, name) =>
     !(name && isDenied(wanted, name)) &&

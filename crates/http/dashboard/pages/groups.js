@@ -1,6 +1,6 @@
 // Consumer groups: their lag, members and offsets.
 
-import { get, pathOf, send } from "../lib/api.js";
+import { get, nameParts, pathOf, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, atLeast, compact, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
@@ -170,6 +170,52 @@ function deleteGroup({ name, partitions }) {
   });
 }
 
+/** @param {Omit<Api.Group, "lag">} group @param {string[]} topics @param {() => Promise<void>} refresh */
+function deleteOffsets(group, topics, refresh) {
+  /** @type {[string, string][]} */
+  const choices = topics.map((topic) => [topic, shortName(topic)]);
+  const isLast = group.members.length === 0 && topicsOf(group).length === 1;
+  /** @param {string} topic */
+  const offsetsIn = (topic) =>
+    plural(group.partitions.filter((one) => one.topic === topic && one.committed !== null).length, "committed offset");
+  openDialog({
+    title: `Delete offsets of ${shortName(group.name)}`,
+    submit: "Delete offsets",
+    isDestructive: true,
+    content: ({ topic = topics[0] }) => [
+      h("p", "This deletes ", h("strong", offsetsIn(topic)), isLast && " and the group", ". It cannot be undone."),
+      field("topic", "Topic", { choices }),
+    ],
+    action: async ({ topic }) => {
+      await send("DELETE", `${pathOf("groups", group.name)}/offsets/${segment(nameParts(topic)[2])}`);
+      if (isLast) location.hash = href("groups");
+      else await refresh();
+      return `Deleted the offsets in ${shortName(topic)}`;
+    },
+  });
+}
+
+/** The topics with committed offsets in which no member has a partition. @param {Omit<Api.Group, "lag">} group */
+function unreadTopics({ partitions }) {
+  const read = new Set(partitions.filter((one) => one.owner !== null).map((one) => one.topic));
+  return topicsOf({ partitions: partitions.filter((one) => one.committed !== null && !read.has(one.topic)) });
+}
+
+/** @param {Omit<Api.Group, "lag">} group @param {() => Promise<void>} refresh */
+function groupActions(group, refresh) {
+  const disabled = group.members.length > 0;
+  const readsAll = topicsOf(group).every((topic) => may.topic("subscribe", topic));
+  const unread = unreadTopics(group);
+  return [
+    (readsAll || may.group("reset", group.name)) && [
+      button("Reset offsets", () => resetOffsets(group, refresh), { disabled }),
+      button("Delete offsets", () => deleteOffsets(group, unread, refresh), { disabled: unread.length === 0 }),
+    ],
+    (readsAll || may.group("delete", group.name)) &&
+      button("Delete", () => deleteGroup(group), { class: "danger", disabled }),
+  ];
+}
+
 /** @param {() => number} highest The largest lag of a partition. @returns {Table<Api.Progress>} */
 const progressTable = (highest) =>
   new Table({
@@ -222,18 +268,13 @@ export function groupPage(scope, name) {
   const [partitions, members] = [progressTable(() => highest), memberTable()];
   return () => {
     const { data } = group;
-    const disabled = Boolean(data?.members.length);
     highest = data?.partitions.reduce((most, one) => Math.max(most, one.lag ?? 0), 0) ?? 0;
     return [
       backLink("groups", "Consumer groups"),
       pageHeader(
         [shortName(name), data && stateBadge(data)],
-        disabled && "Stop its members to reset or delete it.",
-        data &&
-          topicsOf(data).every((topic) => may.topic("subscribe", topic)) && [
-            button("Reset offsets", () => resetOffsets(data, group.refresh), { disabled }),
-            button("Delete", () => deleteGroup(data), { class: "danger", disabled }),
-          ],
+        Boolean(data?.members.length) && "Stop its members to reset or delete it.",
+        data && groupActions(data, group.refresh),
       ),
       loaded(group, (own) => [
         own.isPartial &&

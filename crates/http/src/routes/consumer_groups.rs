@@ -6,8 +6,8 @@ use lockgate_client::{GroupDescription, Reset, TopicPartition};
 use lockgate_wire::proto;
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::reading::parse_start;
+use super::{GroupPath, Routes};
 use crate::error::Result;
 use crate::extract::{Body, Path, Query};
 use crate::json::{all, text};
@@ -19,6 +19,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(list_consumer_groups))
         .routes(routes!(get_consumer_group, delete_consumer_group))
         .routes(routes!(reset_consumer_group))
+        .routes(routes!(delete_consumer_group_offsets))
 }
 
 parameters! { ConsumerGroupPath in Path { tenant: String, namespace: String, group: String, } }
@@ -134,6 +135,17 @@ async fn get_consumer_group(session: Session, Path(path): Path<ConsumerGroupPath
 #[utoipa::path(delete, path = in_namespace!("/groups/{group}"), params(ConsumerGroupPath), responses((status = 204, description = "Deleted.")))]
 async fn delete_consumer_group(session: Session, Path(path): Path<ConsumerGroupPath>) -> Result<StatusCode> {
     session.groups().delete(&path.name()).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a consumer group's offsets in a topic that none of its members reads
+///
+/// A group without members ceases to exist with its last offset.
+#[utoipa::path(delete, path = in_namespace!("/groups/{group}/offsets/{topic}"), params(GroupPath),
+    responses((status = 204, description = "The group has no offsets in the topic now.")))]
+async fn delete_consumer_group_offsets(session: Session, Path(path): Path<GroupPath>) -> Result<StatusCode> {
+    let group = names::group_in(&path.tenant, &path.namespace, &path.group);
+    session.groups().delete_offsets(&group, &path.name()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -267,6 +267,33 @@ impl Groups {
         self.client.call(&request, Resend::Never).await.map(|proto::DeleteGroupOk {}| ())
     }
 
+    /// Deletes a group's offsets in a topic that none of its members reads, and returns the partitions that had one.
+    /// A group without members ceases to exist with its last offset.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] with the kind `group_not_empty`, `group_not_found` or `forbidden`;
+    /// [`ClientError::InvalidArgument`], [`ClientError::NotFound`], [`ClientError::Unavailable`],
+    /// [`ClientError::OutcomeUnknown`].
+    pub async fn delete_offsets(&self, group: &str, topic: &str) -> Result<Vec<u32>, ClientError> {
+        let group = parse_name(group)?;
+        check_namespace(&group, topic)?;
+        let at = self.locate(&group).await?;
+        let described = coordinator::describe(&self.client, at, &group).await?;
+        let topic_id = self.client.topology(topic).await?.id.0;
+        let committed = described.offsets.iter().chain(&described.negative_offsets);
+        let mut partitions: Vec<u32> =
+            committed.filter(|offset| offset.topic_id == topic_id).map(|offset| offset.partition).collect();
+        partitions.sort_unstable();
+        let request = proto::DeleteOffsets {
+            topic_id: at.topic.0,
+            partition: at.partition,
+            group: group.to_string(),
+            offsets: vec![proto::TopicPartitions { topic_id, partitions: partitions.clone() }],
+        };
+        let _: proto::DeleteOffsetsOk = self.client.call(&request, Resend::Never).await?;
+        Ok(partitions)
+    }
+
     async fn locate(&self, group: &TopicName) -> Result<PartitionId, ClientError> {
         let missing = || Error::new(ErrorKind::GroupNotFound, format!("consumer group {group} does not exist"));
         coordinator::find(&self.client, group).await?.ok_or_else(|| ClientError::Refused(missing()))
