@@ -84,7 +84,7 @@ test("an outage shows its problems, and what is unknown as unknown", async (t) =
   await Promise.all(servers.slice(1).map((server) => server.stop()));
   await page.locator(".node", { hasText: "Node 2" }).getByText("unknown").waitFor();
   await page.visit("overview");
-  for (const text of ["Critical", "The catalog has no leader", "without a leader", "2 not responding"])
+  for (const text of ["Unavailable", "The catalog has no leader", "without a leader", "2 not responding"])
     await shown(page, text);
   await shown(page, "This node could not reach the catalog leader. The data shown may be out of date.");
 

@@ -126,14 +126,16 @@ for (const [cause, prepare] of [
   });
 }
 
-for (const [status, name] of [
-  ["ok", "notice"],
-  ["warning", "warning"],
+for (const [level, health, heading] of [
+  ["notice", "healthy", "Healthy"],
+  ["warning", "degraded", "Degraded"],
 ]) {
-  test(`a problem is called a ${name} if the status is ${status}`, async (t) => {
-    const problems = [{ severity: "warning", message: "1 topic has fewer than 3 replicas", node: null, topic: null }];
-    const page = await openOverview(t, (own) => rewrite(own, "system/health", () => ({ status, problems })));
+  test(`a ${level} is called a ${level}, and the cluster ${health}`, async (t) => {
+    const message = "1 topic has fewer than 3 replicas";
+    const report = { health, status: "warning", problems: [{ level, severity: "warning", message }] };
+    const page = await openOverview(t, (own) => rewrite(own, "system/health", () => report));
     const item = attention(page).getByRole("listitem").filter({ hasText: "fewer than 3 replicas" });
-    assert.equal(await item.locator(".badge").innerText(), name);
+    assert.equal(await item.locator(".badge").innerText(), level);
+    await shown(page, heading);
   });
 }

@@ -129,8 +129,10 @@ declare namespace Api {
   };
   type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number; is_partial: boolean };
   type History = { items: ActivityPoint[]; unavailable_nodes: number[] };
-  type Problem = { severity: string; message: string; node: number | null; topic: string | null };
-  type Health = { status: string; problems: Problem[] };
+  /** `level` is absent before 0.7.0. */
+  type Problem = { level?: string; severity: string; message: string; node: number | null; topic: string | null };
+  /** `health` is absent before 0.7.0. */
+  type Health = { health?: string; status: string; problems: Problem[] };
   type Event = { event: string; time_ms: number; level: string; message: string };
   type Connection = {
     id: string | null;

@@ -13,7 +13,7 @@ fn get(members: &Members, id: u32, path: &str) -> Value {
 fn wait_for_health(members: &Members, id: u32, (verdict, severity): (&str, &str), text: &str) -> Value {
     wait_until(text, || {
         let health = get(members, id, "/v1/system/health");
-        health["status"] == severity && health["problems"].to_string().contains(text)
+        health["health"] == verdict && health["status"] == severity && health["problems"].to_string().contains(text)
     });
     members.until(text, |status| status["health"] == verdict && status["problems"].to_string().contains(text))
 }
@@ -33,4 +33,19 @@ fn health_follows_an_outage_and_unknown_states_are_shown_as_unknown() {
     members.restart(2);
     members.restart(3);
     wait_for_health(&members, 1, ("healthy", "ok"), "[]");
+}
+
+#[test]
+fn a_notice_has_one_name_and_leaves_the_cluster_healthy() {
+    let members = Members::of(3);
+    members.run("cluster moves pause");
+    let status = wait_for_health(&members, 1, ("healthy", "warning"), "moves are paused");
+    let health = get(&members, 1, "/v1/system/health");
+    let paused = |report: &Value| {
+        let problems = report["problems"].as_array().unwrap();
+        problems.iter().find(|one| one["message"].to_string().contains("moves are paused")).unwrap().clone()
+    };
+    assert_eq!(paused(&status)["severity"], "notice");
+    assert_eq!(paused(&health)["level"], "notice");
+    assert_eq!(paused(&health)["severity"], "warning", "the released value stays");
 }

@@ -11,26 +11,18 @@ import { badge, empty, loaded } from "../ui/widgets.js";
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
-const SEVERITIES = { notice: "info", warning: "warn", critical: "bad" };
+const LEVELS = { notice: "info", warning: "warn", critical: "bad" };
 /** Some consumers commit only once a minute. */
 const FAR_BEHIND_MS = 120_000;
 /** Each group's trend costs a request. */
 const MAX_GROUPS = 5;
 
-/**
- * The problems, with the severities that `cluster status` prints. The API reports a notice as a warning, so a notice
- * can be told apart only if it has left the status at `ok`.
- * @param {Api.Health} health
- */
-const problemsOf = ({ status, problems }) =>
-  status === "ok" ? problems.map((problem) => ({ ...problem, severity: "notice" })) : problems;
-
 /** @param {Api.Problem} problem */
-const problemItem = ({ severity, message, node, topic }) =>
+const problemItem = ({ severity, level = severity, message, node, topic }) =>
   h(
     "li",
     { key: message },
-    badge(severity, SEVERITIES[severity]),
+    badge(level, LEVELS[level]),
     h("span.text", sentence(message)),
     topic && !isInternal(topic)
       ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
@@ -93,7 +85,7 @@ export function attentionView(scope, health, activity) {
   const drawLag = lagItems(scope, activity);
   /** @param {Api.Health} own */
   const draw = (own) => {
-    const items = [...problemsOf(own).map(problemItem), ...drawLag()];
+    const items = [...own.problems.map(problemItem), ...drawLag()];
     if (items.length > 0) return h("ul.feed", { tabindex: 0 }, items);
     return loaded(activity, () =>
       empty("Nothing needs attention", "Nodes are live, partitions are in sync, and no group is far behind."),

@@ -17,7 +17,9 @@ import { attentionView } from "./overview-attention.js";
 /** @import { Tone } from "../ui/widgets.js" */
 
 /** @type {Record<string, [string, Tone]>} */
-const STATUS = { ok: ["Healthy", "good"], warning: ["Degraded", "warn"], critical: ["Critical", "bad"] };
+const HEALTH = { healthy: ["Healthy", "good"], degraded: ["Degraded", "warn"], unavailable: ["Unavailable", "bad"] };
+/** For a broker that reports only a status. @type {Record<string, string>} */
+const HEALTH_BY_STATUS = { ok: "healthy", warning: "degraded", critical: "unavailable" };
 /** @type {[string, Tone]} */
 const UNKNOWN = ["Unknown", "warn"];
 /** @type {Record<string, Tone>} */
@@ -159,7 +161,8 @@ export function overviewPage(scope) {
   const show = switcher(scope);
   let period = "live";
   return () => {
-    const status = health.error ? UNKNOWN : health.data && STATUS[health.data.status];
+    const report = health.data;
+    const status = health.error ? UNKNOWN : report && HEALTH[report.health ?? HEALTH_BY_STATUS[report.status]];
     const moves = current(cluster)?.moves_in_flight;
     return [
       pageHeader(

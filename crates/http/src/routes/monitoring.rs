@@ -266,10 +266,59 @@ impl From<lockgate_client::Severity> for Severity {
     }
 }
 
-response! { Problem { severity: Severity, message: String, node: Option<u32>, topic: Option<String>, } }
+/// A problem's severity, as `lockgate cluster status` names it.
+#[derive(Clone, Copy, serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProblemLevel {
+    Critical,
+    Warning,
+    Notice,
+}
+
+impl From<lockgate_client::Severity> for ProblemLevel {
+    fn from(severity: lockgate_client::Severity) -> Self {
+        match severity {
+            lockgate_client::Severity::Critical => Self::Critical,
+            lockgate_client::Severity::Warning => Self::Warning,
+            lockgate_client::Severity::Notice => Self::Notice,
+        }
+    }
+}
+
+/// The cluster's health, as `lockgate cluster status` names it.
+#[derive(Clone, Copy, serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HealthVerdict {
+    Unavailable,
+    Degraded,
+    Healthy,
+}
+
+impl HealthVerdict {
+    fn of(worst: Option<lockgate_client::Severity>) -> Self {
+        match worst {
+            Some(lockgate_client::Severity::Critical) => Self::Unavailable,
+            Some(lockgate_client::Severity::Warning) => Self::Degraded,
+            Some(lockgate_client::Severity::Notice) | None => Self::Healthy,
+        }
+    }
+}
+
+response! {
+    Problem {
+        level: ProblemLevel,
+        /// Like `level`, except that a notice is `warning`.
+        severity: Severity,
+        message: String,
+        node: Option<u32>,
+        topic: Option<String>,
+    }
+}
 response! {
     Health {
-        /// That of the worst problem.
+        /// Notices leave it `healthy`.
+        health: HealthVerdict,
+        /// The `severity` of the worst problem.
         status: Severity,
         /// The worst first.
         problems: Vec<Problem>,
@@ -297,12 +346,14 @@ async fn get_health(session: Session) -> Result<Json<Health>> {
     let is_upgraded = session.api.view().is_ok_and(|view| view.defaults_version < KAFKA_DEFAULTS);
     let status = status_of(health.problems.iter().map(|one| (one.severity, one.reason)), is_upgraded);
     let problem = |lockgate_client::Problem { severity, message, node, topic, .. }| Problem {
+        level: severity.into(),
         severity: severity.into(),
         message,
         node,
         topic,
     };
-    Ok(Json(Health { status, problems: health.problems.into_iter().map(problem).collect() }))
+    let verdict = HealthVerdict::of(health.severity());
+    Ok(Json(Health { health: verdict, status, problems: health.problems.into_iter().map(problem).collect() }))
 }
 
 #[cfg(test)]
