@@ -95,7 +95,7 @@ def test_reports_the_brokers_settings(move: Migration, kafka: Kafka) -> None:
             outcome.expect("warning", "sets super.users, and hides")
             outcome.expect("warning", "sets allow.everyone.if.no.acl.found, and hides")
             outcome.expect("warning", "kafka.default_partitions = 6")
-            outcome.expect("warning", "kafka.auto_create_topics = off")
+            outcome.expect("warning", 'kafka.auto_create_topics = "off"')
             outcome.expect("warning", f"new topics get retention.ms={30 * DAY_MS} in")
         outcome.expect("error", group, "no ACL")
         move.apply(outcome.expect("error", topic, "no ACL").replace("NAME", "ann"))

@@ -21,6 +21,7 @@ mod limits;
 mod membership;
 mod options;
 mod orderly;
+mod printed_settings;
 mod private;
 mod process;
 mod queue;

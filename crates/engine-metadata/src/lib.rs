@@ -286,8 +286,8 @@ impl Metadata {
             Event::Serving { .. } if controller.is_stuck() => {}
             // The replicas still converge, so that an export from any of them is complete.
             Event::Serving { .. } if env.node.uses_database() => {
-                let message = "the catalog is still on Raft, but metadata.backend = postgres; metadata changes are paused \
-                               until `lockgate cluster import` moves it";
+                let message = "the catalog is still on Raft, but metadata.backend = \"postgres\"; metadata changes \
+                               are paused until `lockgate cluster import` moves it";
                 outbox.log(Level::Warn, message);
             }
             Event::Serving { term, .. } => controller.serving(env, outbox, raft, term),

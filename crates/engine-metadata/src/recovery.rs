@@ -194,7 +194,7 @@ impl Metadata {
         let is_same = is_same_cluster(&view, &own);
         if !cx.env.has_features(BACKENDS) || (is_same && cx.peers.is_some() && !view.has_features(BACKENDS)) {
             let message = "an import needs the cluster feature \"backends\"; start and upgrade every node with \
-                           metadata.backend = raft and cluster.finalize_features = auto, then export again";
+                           metadata.backend = \"raft\" and cluster.finalize_features = \"auto\", then export again";
             return Err(Error::new(ErrorKind::NotSupported, message));
         }
         let backend = |is_database| if is_database { "postgres" } else { "raft" }.to_owned();

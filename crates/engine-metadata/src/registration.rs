@@ -65,8 +65,8 @@ impl Registration {
         }
         if let Some((node, version)) = cx.peers.as_ref().and_then(|peers| peers.first_without(FORWARDING)) {
             cx.outbox.outputs.push(Output::StartRefused(format!(
-                "broker.visibility = private needs the cluster feature \"forwarding\", which node {node} (version {version}) \
-                 does not support; upgrade every node with broker.visibility = public first"
+                "broker.visibility = \"private\" needs the cluster feature \"forwarding\", which node {node} \
+                 (version {version}) does not support; upgrade every node with broker.visibility = \"public\" first"
             )));
         } else if cx.view.is_initialised() && !cx.env.node.finalizes_features() {
             let message = "this private node is waiting for the cluster feature \"forwarding\"; \

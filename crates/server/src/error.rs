@@ -148,9 +148,9 @@ impl fmt::Display for ServerError {
             Self::NoUring(error) if limit(error).is_some() => write!(f, "cannot create a ring: {}", explain(error)),
             Self::NoUring(error) => write!(
                 f,
-                "io.driver = uring is unavailable: {error}. It requires Linux 6.1 or later, and io_uring must not be \
-                 blocked by a container's seccomp profile or the sysctl kernel.io_uring_disabled; io.driver = epoll \
-                 works everywhere"
+                "io.driver = \"uring\" is unavailable: {error}. It requires Linux 6.1 or later, and io_uring must not \
+                 be blocked by a container's seccomp profile or the sysctl kernel.io_uring_disabled; \
+                 io.driver = \"epoll\" works everywhere"
             ),
             Self::Admin(error) => {
                 write!(f, "cannot start the admin thread and its signal handlers: {}", explain(error))

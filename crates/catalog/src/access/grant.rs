@@ -133,8 +133,8 @@ impl Grant {
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
                      in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
                      manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:exchange:NAME, \
-                     reset:group:NAME, a RabbitMQ permission such as read:amqp:TENANT/NAMESPACE/REGEX, or a grant for a \
-                     Kafka ACL, such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
+                     reset:group:NAME, a RabbitMQ permission such as read:amqp:TENANT/NAMESPACE/REGEX, or a grant for \
+                     a Kafka ACL, such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))

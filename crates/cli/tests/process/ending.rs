@@ -258,7 +258,8 @@ fn what_does_not_stop_in_time_is_named_and_the_process_fails() {
     wait_until("the process ends", || broker.ended().is_some());
     assert_eq!(broker.ended().unwrap().code(), Some(1), "{}", broker.log());
     assert!(asked.elapsed() >= Duration::from_secs(10), "it took {:?}", asked.elapsed());
-    assert_says(&broker.log(), "the drain took too long (shutdown.drain_timeout = 100 ms): requests abandoned …: N");
+    let words = "the drain took too long (shutdown.drain_timeout = \"100ms\"): requests abandoned …: N";
+    assert_says(&broker.log(), words);
     assert_says(&broker.log(), "not stopped after N ms: shard 0");
     std::fs::remove_file(&next).unwrap();
     std::fs::rename(&aside, &next).unwrap();

@@ -55,7 +55,7 @@ fn who_follows_a_broker_is_told_what_happens_from_its_start_to_its_stop() {
     scratch.run(&broker, &["settings", "set", "scrub.every=1d"]);
     let (name, _, data) = listener.next().unwrap();
     assert_eq!((name.as_str(), &data["shard"]), ("settings_changed", &0.into()));
-    assert!(data["message"].as_str().unwrap().ends_with("scrub.every = 1d"), "{data}");
+    assert!(data["message"].as_str().unwrap().ends_with("scrub.every = \"1d\""), "{data}");
     // Who comes back goes on where it was.
     assert_eq!(Listener::new(&broker, Some(&first)).next().unwrap().0, "settings_changed");
     wait_until("the log has it", || broker.log().contains("settings_changed"));

@@ -36,8 +36,8 @@ fn where_io_uring_is_forbidden_whoever_asks_for_it_is_told_what_to_do_and_nothin
     let scratch = Scratch::new();
     let (status, log) = begin_under(&scratch, FORBIDDEN, URING).outcome().err().unwrap();
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(says(&log, "io.driver = uring is unavailable: …"), "{log}");
-    assert!(log.contains("io.driver = epoll works everywhere"), "{log}");
+    assert!(says(&log, "io.driver = \"uring\" is unavailable: …"), "{log}");
+    assert!(log.contains("io.driver = \"epoll\" works everywhere"), "{log}");
     assert!(!scratch.file("data").exists());
 }
 
@@ -47,7 +47,7 @@ fn a_broker_over_io_uring_serves_and_says_so() {
     let broker = match begin_under(&scratch, &[], URING).outcome() {
         Ok(broker) => broker,
         // As in most containers.
-        Err((_, log)) if says(&log, "io.driver = uring is unavailable: …") => {
+        Err((_, log)) if says(&log, "io.driver = \"uring\" is unavailable: …") => {
             return not_run("a broker over io_uring");
         }
         Err((status, log)) => panic!("{status}: {log}"),

@@ -42,7 +42,7 @@ fn a_topic_with_a_small_retention_never_fills_a_small_volume() {
     let scratch = Scratch::new();
     let _volume = Mount::new(&scratch.file("data"), 256 * MIB);
     let broker = launch_with_defaults(&scratch, &[("LOCKGATE_SHARDS_COUNT", "2")]);
-    assert!(broker.log().contains("journal.max_bytes = 32MiB"), "{}", broker.log());
+    assert!(broker.log().contains("journal.max_bytes = \"32MiB\""), "{}", broker.log());
     let mut publisher =
         Publisher::with(&scratch, &broker, &["--set", "retention_bytes=8MiB", "--set", "segment_bytes=4MiB"]);
     for _ in 0..3_000 {

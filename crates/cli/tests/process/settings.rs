@@ -44,7 +44,7 @@ fn the_log_level_changes_with_the_setting() {
     assert_eq!(broker.log(), "");
     scratch.run(&broker, &["settings", "set", "log.level=info"]);
     scratch.run(&broker, &["settings", "set", "scrub.every=1d"]);
-    wait_until("lines of that level are logged", || broker.log().contains("scrub.every = 1d"));
+    wait_until("lines of that level are logged", || broker.log().contains("scrub.every = \"1d\""));
 }
 
 #[test]

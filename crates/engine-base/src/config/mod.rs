@@ -122,7 +122,7 @@ pub struct MemberSettings {
 pub struct Exposure {
     /// Only clients of internal listeners are given its addresses, and it never forwards.
     pub is_private: bool,
-    /// The names of the listeners with `scope = internal`.
+    /// The names of the listeners with `scope = "internal"`.
     pub internal_listeners: BTreeSet<String>,
 }
 

@@ -204,7 +204,8 @@ impl Handshake {
             Ok(_) => {
                 let message = format!(
                     "node {node} is not in cluster.nodes of node {}, and can join only once the cluster feature \
-                     \"membership\" is finalized; start and upgrade all founders, with cluster.finalize_features = auto",
+                     \"membership\" is finalized; start and upgrade all founders, with \
+                     cluster.finalize_features = \"auto\"",
                     self.own.node_id
                 );
                 Err(Error::new(ErrorKind::Recovering, message))

@@ -399,7 +399,7 @@ impl Router {
         let since = self.no_gateway_since.filter(|_| env.shard.0 == 0)?;
         (env.now.mono.ms_since(since) >= NO_GATEWAY_WARNING_AFTER_MS).then(|| {
             "no public broker is reachable from this node, so clients cannot use it; check its links to the public \
-             brokers, or start a node with broker.visibility = public"
+             brokers, or start a node with broker.visibility = \"public\""
                 .to_owned()
         })
     }

@@ -204,7 +204,7 @@ impl Shard {
         self.core.env.node = Arc::new(settings::over(&self.core.env.own, settings));
         self.store.scrubber.settings_changed(&self.core.env);
         if self.core.metadata.is_some() {
-            let values = settings.values.iter().map(|(name, value)| format!("{name} = {value}"));
+            let values = settings.values.iter().map(|(name, value)| format!("{name} = \"{value}\""));
             let values = values.collect::<Vec<_>>().join(", ");
             let values = if values.is_empty() { "none is set".into() } else { values };
             let message = format!("runtime settings from the catalog, version {}: {values}", settings.version);

@@ -172,7 +172,7 @@ impl Shutdown {
             let partitions = parts.replicas.partitions.values().filter(|partition| !partition.is_settled()).count();
             format!("partitions not flushed: {partitions}; no data is lost, but the next start has more to replay")
         };
-        outbox.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = {ms} ms): {left}"));
+        outbox.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = \"{ms}ms\"): {left}"));
     }
 
     /// With thousands of partitions, their checkpoints alone would exceed the drain timeout.

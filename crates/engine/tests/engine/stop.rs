@@ -158,7 +158,7 @@ fn a_stop_ends_in_time_although_an_answer_never_comes() {
     node.advance(300);
     assert_eq!(node.stopped, 1);
     let words =
-        "the drain took too long (shutdown.drain_timeout = 2000 ms): requests abandoned with an unknown outcome: 1";
+        "the drain took too long (shutdown.drain_timeout = \"2000ms\"): requests abandoned with an unknown outcome: 1";
     assert!(node.logs.iter().any(|line| line == words), "{:?}", node.logs);
     assert_eq!(node.metrics(0).requests.cut_off, 1);
 }
@@ -175,7 +175,7 @@ fn a_stop_that_has_no_time_to_write_everything_down_says_that_nothing_is_lost() 
     node.begin_stop();
     node.advance(2_300);
     assert_eq!(node.stopped, 1);
-    let words = "the drain took too long (shutdown.drain_timeout = 2000 ms): partitions not flushed: 3; no data is \
+    let words = "the drain took too long (shutdown.drain_timeout = \"2000ms\"): partitions not flushed: 3; no data is \
          lost, but the next start has more to replay";
     assert!(node.logs.iter().any(|line| line == words), "{:?}", node.logs);
     let mut node = node.crash();

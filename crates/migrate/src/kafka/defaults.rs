@@ -38,7 +38,7 @@ pub(crate) fn of_topics(config: Option<&BrokerConfig>) -> Vec<Finding> {
         findings.push(node_setting(&format!("num.partitions={count}"), &format!("kafka.default_partitions = {count}")));
     }
     if config.text("auto.create.topics.enable") == Some("false") {
-        findings.push(node_setting("auto.create.topics.enable=false", "kafka.auto_create_topics = off"));
+        findings.push(node_setting("auto.create.topics.enable=false", "kafka.auto_create_topics = \"off\""));
     }
     let differing = differing_defaults(config).join(", ");
     if !differing.is_empty() {

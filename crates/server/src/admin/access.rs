@@ -112,7 +112,7 @@ pub(super) async fn enforce(
             };
             if !is_open {
                 let why = "send the token from admin.token_file as `Authorization: Bearer TOKEN`; \
-                           admin.public_metrics = on opens /metrics without one\n";
+                           admin.public_metrics = \"on\" opens /metrics without one\n";
                 return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], why).into_response();
             }
         }

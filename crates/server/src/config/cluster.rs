@@ -79,7 +79,7 @@ impl ClusterConfig {
         let is_standalone = nodes.len() < 2 && seeds.is_empty();
         if is_private(values) && is_standalone {
             let problem = "a private broker needs a public one in the same cluster, and this node is standalone; join \
-                           a cluster with --join, or set broker.visibility = public";
+                           a cluster with --join, or set broker.visibility = \"public\"";
             errors.push(error(values, &[VISIBILITY], problem.into()));
         }
         let Some(secret_file) = values.file(SECRET_FILE) else {

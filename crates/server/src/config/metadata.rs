@@ -74,7 +74,7 @@ impl Backend {
 pub(super) fn warning(values: &Values) -> Option<String> {
     let has_url = url(values).is_some() || values.file(URL_FILE.name).is_some();
     (has_url && values.word(BACKEND.name) == "raft")
-        .then(|| "the PostgreSQL URL is not used, because metadata.backend = raft".into())
+        .then(|| "the PostgreSQL URL is not used, because metadata.backend = \"raft\"".into())
 }
 
 fn url(values: &Values) -> Option<UrlSource> {

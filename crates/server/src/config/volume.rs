@@ -38,7 +38,7 @@ impl Config {
             let [volume, max, file] =
                 [capacity, fitted.journal.max_bytes, fitted.journal.file_bytes].map(|bytes| bytes / MIB);
             tracing::info!(
-                "the volume has {volume}MiB, so journal.max_bytes = {max}MiB and journal.file_bytes = {file}MiB"
+                "the volume has {volume}MiB, so journal.max_bytes = \"{max}MiB\" and journal.file_bytes = \"{file}MiB\""
             );
         }
         fitted

@@ -74,7 +74,7 @@ impl PeerListener {
                 if !listener.advertise.is_empty() {
                     let setting = listener.advertise_setting();
                     tracing::warn!(
-                        "{setting} has no effect, because broker.visibility = private; for clients on the private network, add a \
+                        "{setting} has no effect, because broker.visibility = \"private\"; for clients on the private network, add a \
                          listener with scope = internal"
                     );
                 }

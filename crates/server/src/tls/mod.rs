@@ -66,7 +66,7 @@ pub struct TlsError {
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TlsFile { setting, path } = &self.file;
-        write!(f, "cannot enable TLS with {setting} = {}: {}", path.display(), self.problem)
+        write!(f, "cannot enable TLS with {setting} = \"{}\": {}", path.display(), self.problem)
     }
 }
 impl std::error::Error for TlsError {}

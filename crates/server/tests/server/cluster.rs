@@ -277,7 +277,7 @@ fn the_peer_handshake_requires_a_trusted_certificate() {
         cluster.config(1, &[("peer.tls.cert_file", &cert), ("peer.tls.key_file", key), ("peer.tls.ca_file", &cert)])
     };
     let error = refusal(with("missing")).to_string();
-    assert!(error.starts_with("cannot enable TLS with peer.tls.key_file = missing: No such file"), "{error}");
+    assert!(error.starts_with("cannot enable TLS with peer.tls.key_file = \"missing\": No such file"), "{error}");
     let server = Server::start(with(&key)).unwrap();
     assert!(answer_to(&cluster, None).contains("fatal alert: CertificateRequired"));
     assert!(answer_to(&cluster, Some("stranger")).contains("fatal alert: "));
