@@ -219,7 +219,7 @@ fn delete_offsets_removes_only_a_topic_that_no_member_reads() {
         let key = fixture.run(&format!("key create {name} --grant manage:topic:* --grant {grant} --quiet"));
         format!("group delete-offsets g --topic u --api-key {}", key.trim())
     };
-    assert_eq!(fixture.error(&delete_as("manager", "all:group:g"), 1).0, "forbidden");
+    assert_contains(&fixture.error(&delete_as("manager", "all:group:g"), 1).1, "grant reset:group:");
     let delete = delete_as("ops", "reset:group:g");
     assert_eq!(fixture.json(&delete)["partitions"], json!([0, 1]));
     assert_eq!(fixture.json(&delete)["partitions"], json!([]));

@@ -152,6 +152,14 @@ fn needed_on_topics(admission: &Admission<'_>, group: &TopicName, op: &GroupOp) 
     }
 }
 
+/// A principal that may not read a topic has another way to reset its offsets.
+fn suggest_reset_grant(mut error: Error, group: &TopicName, op: &GroupOp, needed: Action) -> Error {
+    if error.kind == ErrorKind::Forbidden && needed == Action::Subscribe && is_reset(op) {
+        error.message = format!("{}; to change only the group's offsets, grant reset:group:{group}", error.message);
+    }
+    error
+}
+
 /// Returns its full name.
 fn check_offsets_topic(admission: &Admission<'_>, namespace: &str) -> Result<TopicName> {
     let name = TopicName::parse(&format!("{namespace}/{OFFSETS_TOPIC}"))?;
@@ -233,7 +241,8 @@ pub fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Res
     let op = GroupOp::Commit { member, instance, epoch, offsets, producer, is_kafka };
     let needed = needed_on_topics(admission, &group, &op);
     for offset in &body.offsets {
-        find_partition(kafka_topic(admission, &group, offset.topic_id, needed)?, offset.partition)?;
+        let found = kafka_topic(admission, &group, offset.topic_id, needed);
+        find_partition(found.map_err(|error| suggest_reset_grant(error, &group, &op, needed))?, offset.partition)?;
         if offset.copy_number > 0 {
             check_mirror(admission.identity.topic(admission.view, offset.topic_id, Action::Configure)?)?;
             if !body.member.is_empty() || body.producer.is_some() {
@@ -275,7 +284,10 @@ pub fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets
     let op = GroupOp::DeleteOffsets(body.offsets.clone());
     authorize_op(admission, &group, &op)?;
     let needed = needed_on_topics(admission, &group, &op);
-    body.offsets.iter().try_for_each(|offsets| kafka_topic(admission, &group, offsets.topic_id, needed).map(drop))?;
+    for offsets in &body.offsets {
+        let found = kafka_topic(admission, &group, offsets.topic_id, needed);
+        found.map_err(|error| suggest_reset_grant(error, &group, &op, needed))?;
+    }
     check_feature(admission, KAFKA)?;
     admit_for(admission, (body.topic_id, body.partition), &group, op)
 }
