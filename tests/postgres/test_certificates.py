@@ -120,6 +120,6 @@ def test_a_client_certificate_replaces_the_password(tmp_path: Path, server: Serv
             ("", "set sslcert and sslkey"),
             (f"&sslcert={stranger}&sslkey={key_of(stranger)}", "the server's ssl_ca_file"),
             (f"&sslcert={own}&sslkey={key_of(stranger)}", "does not match"),
-            (f"&sslcert={own}&sslkey={own}", "no unencrypted PEM private key"),
+            (f"&sslcert={own}&sslkey={own}", "no PEM private key, but a certificate"),
         ]:
             assert message in refusal(tmp_path, base + parameters)

@@ -193,7 +193,11 @@ fn read_roots(file: &Path) -> io::Result<RootCertStore> {
     let pem = text::read_pem(File::open(file)?, MAX_CA_FILE_BYTES)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
-    if roots.is_empty() { Err(io::Error::other("it contains no certificate in PEM")) } else { Ok(roots) }
+    if roots.is_empty() {
+        Err(io::Error::other(lockgate_wire::pem::explain_certificates(&pem, file)))
+    } else {
+        Ok(roots)
+    }
 }
 
 fn http_client(url: &Url, roots: RootCertStore) -> std::result::Result<reqwest::Client, Box<dyn Error>> {

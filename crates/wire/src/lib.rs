@@ -27,6 +27,7 @@ pub mod key_events;
 pub mod name;
 pub mod op;
 pub mod partitioner;
+pub mod pem;
 pub mod queue;
 pub mod replication;
 pub mod search;

@@ -16,12 +16,16 @@ pub fn read(source: impl Read, max_bytes: u64) -> io::Result<String> {
     decode(&read_bytes(source, max_bytes)?)
 }
 
-/// Reads a PEM file. Text outside its sections may be in any 8-bit encoding.
+/// Reads a PEM file. Text outside its sections may be in any 8-bit encoding. A DER file is returned unchanged, so that
+/// [`crate::pem`] can name its format.
 ///
 /// # Errors
 /// The source fails, exceeds `max_bytes`, or is invalid UTF-16.
 pub fn read_pem(source: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let bytes = read_bytes(source, max_bytes)?;
+    if crate::pem::is_der(&bytes) {
+        return Ok(bytes);
+    }
     let text = match Encoding::for_bom(&bytes) {
         Some((encoding, _)) if encoding != UTF_8 => decode(&bytes)?,
         _ => String::from_utf8_lossy(&bytes).into_owned(),

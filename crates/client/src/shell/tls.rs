@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use lockgate_wire::pem::{explain_certificates, explain_key, explain_unsupported_key};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -63,8 +64,10 @@ impl Tls {
         let config_of_session = match (&config.cert_file, &config.key_file) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
-                let secret = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| wrong(key, error))?;
-                builder.with_client_auth_cert(certificates(cert)?, secret).map_err(|error| wrong(cert, error))?
+                let pem = read_pem(key)?;
+                let secret = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| wrong(key, explain_key(&pem, key)))?;
+                let paired = builder.with_client_auth_cert(certificates(cert)?, secret.clone_key());
+                paired.map_err(|error| unusable_identity(&error, cert, key, &secret))?
             }
             _ => return Err(invalid("a client certificate requires both cert_file and key_file")),
         };
@@ -163,8 +166,24 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    let found = CertificateDer::pem_slice_iter(&read_pem(file)?).collect::<Result<_, _>>();
-    found.map_err(|error| wrong(file, error))
+    let pem = read_pem(file)?;
+    let found = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| wrong(file, explain_certificates(&pem, file)))
+}
+
+/// Why rustls has refused a client certificate with its key.
+fn unusable_identity(error: &Error, cert: &Path, key: &Path, secret: &PrivateKeyDer<'_>) -> ClientError {
+    match error {
+        Error::General(_) => wrong(key, explain_unsupported_key(secret.secret_der(), key)),
+        Error::InconsistentKeys(_) => wrong(cert, "its first certificate does not match the private key"),
+        // rustls has no variant for this error of its parser.
+        _ if format!("{error:?}").contains("UnsupportedCertVersion") => wrong(
+            cert,
+            "the certificate has X.509 version 1, but version 3 is required; sign it again, adding `-extfile <(echo \
+             basicConstraints=CA:FALSE)` to `openssl x509 -req`",
+        ),
+        _ => wrong(cert, error),
+    }
 }
 
 fn read_pem(file: &Path) -> Result<Vec<u8>, ClientError> {

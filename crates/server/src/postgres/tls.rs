@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use lockgate_wire::pem::{explain_certificates, explain_key, explain_unsupported_key};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -49,9 +50,12 @@ pub(super) fn client(url: &Url) -> Result<MakeRustlsConnect, String> {
 fn identity(files: &ClientFiles, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let (cert_file, key_file) = (files.cert.display(), files.key.display());
     let chain = certificates("sslcert", &files.cert)?;
-    let key = PrivateKeyDer::from_pem_slice(&read("sslkey", &files.key)?)
-        .map_err(|_| format!("sslkey {key_file} has no unencrypted PEM private key; convert it with `openssl pkey`"))?;
-    let key = provider.key_provider.load_private_key(key).map_err(|error| format!("sslkey {key_file}: {error}"))?;
+    let pem = read("sslkey", &files.key)?;
+    let der = PrivateKeyDer::from_pem_slice(&pem)
+        .map_err(|_| format!("sslkey {key_file}: {}", explain_key(&pem, &files.key)))?;
+    let key = provider.key_provider.load_private_key(der.clone_key());
+    let key =
+        key.map_err(|_| format!("sslkey {key_file}: {}", explain_unsupported_key(der.secret_der(), &files.key)))?;
     let own = chain.first().and_then(|own| parse_x509_certificate(own).ok());
     let (_, own) = own.ok_or_else(|| format!("sslcert {cert_file} has no valid certificate"))?;
     if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
@@ -61,8 +65,12 @@ fn identity(files: &ClientFiles, provider: &CryptoProvider) -> Result<CertifiedK
 }
 
 fn certificates(parameter: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(&read(parameter, path)?).flatten().collect();
-    if found.is_empty() { Err(format!("{parameter} {} has no PEM certificate", path.display())) } else { Ok(found) }
+    let pem = read(parameter, path)?;
+    let found: Vec<_> = CertificateDer::pem_slice_iter(&pem).flatten().collect();
+    if found.is_empty() {
+        return Err(format!("{parameter} {}: {}", path.display(), explain_certificates(&pem, path)));
+    }
+    Ok(found)
 }
 
 fn read(parameter: &str, path: &Path) -> Result<Vec<u8>, String> {

@@ -117,7 +117,7 @@ impl Node {
         tracing::info!("synced journal writes: {synced_mode}; socket driver: {sockets}; {}", config.placement);
         let mut status = NodeStatus::new(config.shards, identity.incarnation);
         status.io_driver = config.io_driver;
-        certificates.problems().iter().for_each(|(_, message)| tracing::warn!("{message}"));
+        certificates.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         status.certificates = certificates;
         let status = Arc::new(status);
         let signals = sender.clone();

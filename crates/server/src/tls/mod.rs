@@ -3,6 +3,7 @@
 //!
 //! All shards share them, and use the current one for each new connection. The admin thread polls the files.
 
+mod chain;
 mod names;
 mod validity;
 
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lockgate_wire::pem::{explain_certificates, explain_key, explain_skipped};
 use lockgate_wire::proto::Severity;
 use ring::digest::{SHA256, digest};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -23,6 +25,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
+use self::chain::{Chain, unsupported_authority};
 pub(crate) use self::names::client_names;
 use self::validity::Validity;
 
@@ -32,7 +35,8 @@ const MAX_FILE_BYTES: u64 = 1024 * 1024;
 /// after another.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-const FOREIGN: &str = "is not signed by a CA in peer.tls.ca_file; add its CA to that file on every node";
+const FOREIGN: &str = "is not signed by a CA in peer.tls.ca_file; add its CA to that file on every node, or append \
+                       its intermediate certificates to peer.tls.cert_file";
 
 /// The PEM files of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,6 +96,11 @@ impl Certificates {
         self.all().flat_map(|one| one.problems()).collect()
     }
 
+    /// The problems, and what only some remote sides reject. For the log and `config check`.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.all().flat_map(|one| one.warnings()).collect()
+    }
+
     /// The certificates that have been unusable since the start, at which a rollout has to stop. One that expires later
     /// does so on all brokers together, whose open connections a load balancer should keep.
     pub(crate) fn unreadiness(&self) -> impl Iterator<Item = String> {
@@ -118,6 +127,11 @@ struct Current {
     validity: Validity,
     /// A peer certificate is not signed by a CA that this node trusts. The other nodes usually trust the same ones.
     is_foreign: bool,
+    /// Why some remote sides reject the certificate itself. Health omits that, since the broker's clients may accept it.
+    flaws: Vec<String>,
+    /// The same about its issuers and the CA file, as whole messages.
+    issuer_warnings: Vec<String>,
+    reissue_command: String,
 }
 
 impl Current {
@@ -173,6 +187,17 @@ impl Certificate {
         own.into_iter().chain(foreign).chain(failure).map(|(severity, problem)| (severity, self.describe(&problem)))
     }
 
+    fn warnings(&self) -> Vec<String> {
+        let current = self.current.load_full();
+        let mut warnings: Vec<String> = self.problems().map(|(_, message)| message).collect();
+        warnings.extend(current.flaws.iter().map(|flaw| self.describe(flaw)));
+        if current.rejection().is_some() || !current.flaws.is_empty() {
+            warnings.push(self.describe(&format!("can be reissued with `{}`", current.reissue_command)));
+        }
+        warnings.extend_from_slice(&current.issuer_warnings);
+        warnings
+    }
+
     /// Shards read it, so it is never held during I/O or parsing.
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
@@ -225,6 +250,7 @@ impl Certificate {
                     "reloaded the certificate in {}; new connections use it",
                     self.files.cert.path.display()
                 );
+                self.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
             }
             Err(error) => {
                 let is_new = self.seen().failure.replace(error.clone()).is_none();
@@ -252,21 +278,28 @@ impl Contents {
         let chain = certificates(&files.cert, &self.cert)?;
         let validity = Validity::of(&chain, peer_host);
         let key = PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|error| invalid(&files.key, format!("it contains no PEM private key ({error})")))?;
-        let authorities = Arc::new(self.authorities(files)?);
-        let is_foreign = peer_host.is_some() && has_unknown_issuer(&chain, &authorities);
+            .map_err(|_| invalid(&files.key, explain_key(&self.key, &files.key.path)))?;
+        let diagnosis = Chain { files, der: &chain, peer_host };
+        let flaws = diagnosis.flaws();
+        let mut issuer_warnings = diagnosis.issuer_warnings();
+        issuer_warnings.extend(skipped(&files.cert, &self.cert));
+        let authorities = Arc::new(self.authorities(files, &mut issuer_warnings)?);
+        let rejection = peer_host.and_then(|_| verify(&chain, &authorities).err());
+        let is_foreign = rejection.as_ref().is_some_and(is_unknown_issuer);
+        let is_explained = is_foreign || !flaws.is_empty() || validity.problem(unix_seconds()).is_some();
+        if let Some(error) = rejection.filter(|_| !is_explained && issuer_warnings.is_empty()) {
+            issuer_warnings.push(format!(
+                "peer.tls.ca_file does not verify the chain in peer.tls.cert_file ({error}), so other nodes reject it; \
+                 have it issued by a CA in that file"
+            ));
+        }
         let verifier = match &files.ca {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(file) => WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider())
                 .build()
                 .map_err(|error| invalid(file, error))?,
         };
-        let unusable = |error: rustls::Error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                invalid(&files.key, format!("the key does not match the certificate in {}", files.cert.path.display()))
-            }
-            error => invalid(&files.cert, error),
-        };
+        let unusable = |error: rustls::Error| diagnosis.explain(&key, &error);
         let mut accepting = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .and_then(|builder| {
@@ -279,33 +312,48 @@ impl Contents {
         }
         let mut dialling = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_root_certificates(authorities).with_client_auth_cert(chain, key))
+            .and_then(|builder| {
+                builder.with_root_certificates(authorities).with_client_auth_cert(chain.clone(), key.clone_key())
+            })
             .map_err(unusable)?;
         // Verify the peer's certificate on every dial.
         dialling.resumption = Resumption::disabled();
-        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), validity, is_foreign })
+        Ok(Current {
+            accepting: Arc::new(accepting),
+            dialling: Arc::new(dialling),
+            validity,
+            is_foreign,
+            flaws,
+            issuer_warnings,
+            reissue_command: diagnosis.reissue_command(),
+        })
     }
 
-    fn authorities(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
+    /// Adds a warning for CAs that have no effect.
+    fn authorities(&self, files: &TlsFiles, warnings: &mut Vec<String>) -> Result<RootCertStore, TlsError> {
         let mut authorities = RootCertStore::empty();
         if let Some((file, pem)) = files.ca.as_ref().zip(self.ca.as_deref()) {
-            for authority in certificates(file, pem)? {
-                authorities.add(authority).map_err(|error| invalid(file, error))?;
+            let found = certificates(file, pem)?;
+            warnings.extend(skipped(file, pem).into_iter().chain(unsupported_authority(file, &found)));
+            for (at, authority) in found.into_iter().enumerate() {
+                authorities.add(authority).map_err(|error| {
+                    invalid(file, format!("certificate number {} is unusable ({error}); remove or replace it", at + 1))
+                })?;
             }
         }
         Ok(authorities)
     }
 }
 
-fn has_unknown_issuer(chain: &[CertificateDer<'_>], authorities: &RootCertStore) -> bool {
+/// Verifies a chain as a node with these CAs would.
+fn verify(chain: &[CertificateDer<'_>], authorities: &RootCertStore) -> Result<(), rustls::Error> {
     let algorithms = provider().signature_verification_algorithms.all;
-    let verified = ParsedCertificate::try_from(&chain[0]).and_then(|own| {
-        verify_server_cert_signed_by_trust_anchor(&own, authorities, &chain[1..], UnixTime::now(), algorithms)
-    });
-    matches!(
-        verified,
-        Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
-    )
+    let own = ParsedCertificate::try_from(&chain[0])?;
+    verify_server_cert_signed_by_trust_anchor(&own, authorities, &chain[1..], UnixTime::now(), algorithms)
+}
+
+fn is_unknown_issuer(error: &rustls::Error) -> bool {
+    matches!(error, rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
 }
 
 fn unix_seconds() -> i64 {
@@ -326,11 +374,11 @@ pub(crate) fn install_default_provider() {
 
 fn certificates(file: &TlsFile, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(invalid(file, "it contains no PEM certificate")),
-        Ok(found) => Ok(found),
-        Err(error) => Err(invalid(file, error)),
-    }
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| invalid(file, explain_certificates(pem, &file.path)))
+}
+
+fn skipped(file: &TlsFile, pem: &[u8]) -> Option<String> {
+    explain_skipped(pem, &file.path).map(|problem| format!("{}: {problem}", file.setting))
 }
 
 fn read(file: &TlsFile) -> Result<Vec<u8>, TlsError> {
