@@ -15,6 +15,16 @@ const GLOBAL_OPTIONS: &str = "For this command, --tls-cert and --tls-key are the
 #[derive(Debug, Args)]
 #[command(after_help = GLOBAL_OPTIONS)]
 pub(crate) struct ServerArgs {
+    #[command(flatten)]
+    settings: SettingArgs,
+    /// Exit immediately when standard input closes; for brokers started by another command
+    #[arg(long, hide = true)]
+    end_with_stdin: bool,
+}
+
+// Shared with `config check`. A doc comment would replace the commands' descriptions.
+#[derive(Debug, Args)]
+pub(crate) struct SettingArgs {
     /// Configuration file; defaults to ./lockgate.toml if it exists
     #[arg(long, value_name = "F")]
     config: Option<String>,
@@ -54,9 +64,28 @@ pub(crate) struct ServerArgs {
     /// Roles in a cluster: controller (may vote on the catalog), broker (holds partitions); defaults to both
     #[arg(long, value_name = "controller,broker")]
     roles: Option<String>,
-    /// Exit immediately when standard input closes; for brokers started by another command
-    #[arg(long, hide = true)]
-    end_with_stdin: bool,
+}
+
+impl SettingArgs {
+    /// Loads the configuration with these flags, and with the settings that `others` gives.
+    pub(crate) fn load(self, others: Vec<(&'static str, String)>) -> Result<Config, Failure> {
+        let flags = [
+            ("data_dir", self.data_dir),
+            ("listen", self.listen),
+            ("admin.listen", self.admin),
+            ("node.id", self.node_id),
+            ("cluster.join", self.join),
+            ("node.roles", self.roles),
+            ("cluster.secret_file", self.cluster_secret_file),
+            ("peer.listen", self.peer_listen),
+            ("broker.advertise", self.advertise),
+            ("broker.visibility", self.visibility),
+            ("broker.peer_advertise", self.peer_advertise),
+        ];
+        let flags = flags.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(others).collect();
+        let sources = Sources::gather(self.config.as_deref(), flags).map_err(|error| Failure::Config(vec![error]))?;
+        Config::load(&sources).map_err(Failure::Config)
+    }
 }
 
 /// Runs the node. Prints one line once clients can connect; everything else is logged to standard error.
@@ -64,23 +93,7 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     if args.end_with_stdin {
         end_with_stdin()?;
     }
-    let flags = [
-        ("data_dir", args.data_dir),
-        ("listen", args.listen),
-        ("admin.listen", args.admin),
-        ("node.id", args.node_id),
-        ("cluster.join", args.join),
-        ("node.roles", args.roles),
-        ("cluster.secret_file", args.cluster_secret_file),
-        ("peer.listen", args.peer_listen),
-        ("broker.advertise", args.advertise),
-        ("broker.visibility", args.visibility),
-        ("broker.peer_advertise", args.peer_advertise),
-    ];
-    let flags =
-        flags.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(global_settings(global)?).collect();
-    let sources = Sources::gather(args.config.as_deref(), flags).map_err(|error| Failure::Config(vec![error]))?;
-    let config = Config::load(&sources).map_err(Failure::Config)?;
+    let config = args.settings.load(global_settings(global)?)?;
     if global.flags.has("tls") && config.tls.is_none() {
         return Err(Failure::Usage("--tls requires a certificate; add --tls-cert and --tls-key".into()));
     }

@@ -54,6 +54,17 @@ pub enum ServerError {
         /// The operating system's error.
         error: io::Error,
     },
+    /// Two listeners have overlapping addresses.
+    Collision {
+        /// One address, with its setting.
+        first: String,
+        /// The other.
+        second: String,
+    },
+    /// Several settings or files cannot be used.
+    Several(Vec<ServerError>),
+    /// A file that the metadata database's URL names cannot be used; the cause.
+    Database(String),
     /// A certificate cannot be used.
     Tls(TlsError),
     /// The cluster's secret cannot be used.
@@ -134,6 +145,14 @@ impl fmt::Display for ServerError {
             Self::Bind { what, address, error } => {
                 write!(f, "the address {address} for {what} cannot be used: {}", explain(error))
             }
+            Self::Collision { first, second } => {
+                write!(f, "the addresses {first} and {second} overlap; give each listener its own port")
+            }
+            Self::Several(errors) => {
+                let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+                write!(f, "invalid configuration\n  {}", lines.join("\n  "))
+            }
+            Self::Database(problem) => write!(f, "cannot use the metadata database: {problem}"),
             Self::Tls(error) => error.fmt(f),
             Self::ClusterKey { file, error } => {
                 write!(f, "the cluster secret file {} (cluster.secret_file): {error}", file.display())

@@ -41,7 +41,6 @@ pub mod version;
 
 pub use admin::metrics;
 pub use cluster_key::{ClusterKey, ClusterKeyError};
-pub use config::warnings::certificate_warnings;
 pub use config::{Config, ConfigError, Sources};
 pub use disk::RealDisk;
 pub use driver::decoders;
@@ -50,4 +49,4 @@ pub use lockgate_engine::limits::DESCRIBED_ITEMS;
 pub use lockgate_engine::node::state_name;
 pub use lockgate_engine::set_aside;
 pub use objects::create_backup_key;
-pub use run::{Addresses, Server, run};
+pub use run::{Addresses, Checked, Server, check, run};

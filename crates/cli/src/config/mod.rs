@@ -8,10 +8,12 @@ use clap::{Args, Subcommand};
 use lockgate_command::{Failure, Global};
 use lockgate_server::{Config, Sources};
 
+use crate::server::SettingArgs;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Validate the configuration and report every error
-    Check(FileArgs),
+    /// Check that a broker would start with this configuration, its files and its data directory
+    Check(SettingArgs),
     /// Print every setting with its value and source
     Show(FileArgs),
     /// Print the documentation of all settings, in Markdown
@@ -34,7 +36,7 @@ impl FileArgs {
 
 pub(crate) fn run(command: ConfigCommand, global: &Global) -> Result<(), Failure> {
     match command {
-        ConfigCommand::Check(file) => check::run(&file, global),
+        ConfigCommand::Check(settings) => check::run(settings, global),
         ConfigCommand::Show(file) => show::run(&file, global),
         ConfigCommand::Docs => docs::run(),
     }

@@ -8,6 +8,9 @@ use super::{exits, words};
 use crate::support::certificates::Authority;
 use crate::support::{LOCKGATE, Scratch, launch, wait_until};
 
+/// `config check` warns if another process has the default ports.
+const FREE_PORTS: [(&str, &str); 2] = [("LOCKGATE_LISTEN", "127.0.0.1:0"), ("LOCKGATE_ADMIN_LISTEN", "127.0.0.1:0")];
+
 #[test]
 fn the_tls_options_make_a_server_serve_tls() {
     let scratch = Scratch::new();
@@ -48,7 +51,7 @@ fn a_server_with_only_client_tls_variables_warns_that_it_serves_plaintext() {
     let scratch = Scratch::new();
     let broker = scratch.broker_with(&[("LOCKGATE_TLS_CERT", "c"), ("LOCKGATE_TLS_KEY", "k")]);
     wait_until("the warning is logged", || broker.log().contains("serves plaintext"));
-    let check = |value| exits(0, scratch.command(&["config", "check"]).env("LOCKGATE_TLS", value)).1;
+    let check = |value| exits(0, scratch.command(&["config", "check"]).envs(FREE_PORTS).env("LOCKGATE_TLS", value)).1;
     assert!(check("1").contains("serves plaintext"));
     assert_eq!(check("false"), "");
 }
@@ -62,7 +65,7 @@ fn an_offline_command_warns_about_connection_options_but_not_variables() {
             let name = option.split('=').next().unwrap();
             assert!(warning.starts_with(&format!("warning: {name} has no effect")), "{command}: {warning}");
         }
-        assert_eq!(exits(0, scratch.command(&words(command)).env("LOCKGATE_SERVER", "h:1")).1, "");
+        assert_eq!(exits(0, scratch.command(&words(command)).envs(FREE_PORTS).env("LOCKGATE_SERVER", "h:1")).1, "");
     }
 }
 

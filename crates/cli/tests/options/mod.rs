@@ -1,6 +1,7 @@
 //! Options, values and text files: every spelling is honoured, and no option is silently ignored.
 
 mod commands;
+mod config_check;
 mod files;
 mod flags;
 mod values;

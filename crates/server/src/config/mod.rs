@@ -26,7 +26,7 @@ mod tests;
 mod value;
 mod values;
 mod volume;
-pub(crate) mod warnings;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::fmt;

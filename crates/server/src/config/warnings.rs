@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_wire::value::boolean;
 
-use super::{Config, Origin, Values};
-use crate::tls::Certificate;
+use super::{Origin, Values};
 
 /// Variables that enable TLS for the CLI's connections, but not for the server.
 const CLIENT_TLS_FILES: [&str; 3] = ["LOCKGATE_TLS_CA", "LOCKGATE_TLS_CERT", "LOCKGATE_TLS_KEY"];
@@ -34,16 +33,4 @@ pub(super) fn collect(values: &Values, environment: &BTreeMap<String, String>) -
         }
     }
     warnings
-}
-
-/// Describes the problems of a configuration's certificates, including files that cannot be read on this machine.
-pub fn certificate_warnings(config: &Config) -> Vec<String> {
-    let peer =
-        config.cluster.iter().filter_map(|cluster| Some((cluster.tls.as_ref()?, Some(&*cluster.peer_address.host))));
-    let all = config.tls.iter().chain(&config.admin_tls).map(|files| (files, None)).chain(peer);
-    all.flat_map(|(files, host)| match Certificate::load_for(files, host) {
-        Ok(certificate) => certificate.problems().map(|(_, message)| message).collect(),
-        Err(error) => vec![error.to_string()],
-    })
-    .collect()
 }

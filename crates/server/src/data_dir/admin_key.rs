@@ -22,7 +22,7 @@ const NAME: &str = "admin";
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// The founders' key. A rotation does not change it, so it comes from the older secret. `None` for a node credential.
-fn derive(cluster: &ClusterKey) -> Option<ApiKey> {
+pub(super) fn derive(cluster: &ClusterKey) -> Option<ApiKey> {
     let secret = cluster.previous.as_ref().unwrap_or(&cluster.secret).shared()?;
     Some(ApiKey::new(NAME, secret.derive("admin key")))
 }

@@ -59,7 +59,7 @@ fn acquire(directory: &Path, operation: FlockOperation, options: &OpenOptions) -
 }
 
 /// The recorded process, if it still exists. Tools do not record themselves.
-fn local_holder(directory: &Path) -> Option<u32> {
+pub(super) fn local_holder(directory: &Path) -> Option<u32> {
     let pid = fs::read_to_string(directory.join(LOCK_FILE)).ok()?.trim().parse().ok()?;
     Path::new(&format!("/proc/{pid}")).exists().then_some(pid)
 }

@@ -5,6 +5,7 @@
 
 mod admin_key;
 mod identity;
+mod inspection;
 mod lock;
 mod reading;
 mod removal;
@@ -31,6 +32,7 @@ pub(crate) use admin_key::is_valid as is_valid_key;
 pub use admin_key::{FILE as ADMIN_KEY_FILE, accepts_derived_key};
 pub(crate) use identity::note_express_files;
 pub use identity::{BootstrapMode, Identity, IdentityError};
+pub(crate) use inspection::Inspection;
 pub use reading::ReadDir;
 
 /// The lock file, which also names the process that holds it.
@@ -127,12 +129,10 @@ impl DataDir {
             Arc::new(RealDisk::locked(path, lock::for_server(path)?).excluding_older_builds(identity::note_sharing));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
-        removal::check(path)?;
         let is_new = found.is_none();
         let founds_cluster = id.is_some() && found.as_ref().is_some_and(|identity| !identity.is_member);
-        let found = found.map(|identity| identity.in_cluster(id.zip(entry))).transpose().map_err(failed)?;
+        let found = next_identity(path, found, node, cluster)?;
         if is_new {
-            refuse_foreign(path)?;
             // The directory's creator may not have synced its parent, and losing that entry would lose all the data.
             // This process may lack permission to open the parent, so a failure is only logged.
             if let Err(error) = sync_parent(path) {
@@ -144,7 +144,7 @@ impl DataDir {
         let creates_key = is_new && entry != Some(BootstrapMode::Joiner);
         let admin_key = if creates_key { Some(admin_key::create(path, key)?) } else { admin_key::read(path) };
         let identity = match found {
-            Some(identity) => identity.next_incarnation(node).map_err(failed)?,
+            Some(identity) => identity,
             None => Identity::new(node, shards, id).map_err(failed)?,
         };
         identity.write(&*disk).map_err(failed)?;
@@ -163,6 +163,34 @@ impl DataDir {
         identity.write(&*self.disk)?;
         self.identity = identity;
         Ok(())
+    }
+}
+
+/// Decides whether this node may start in a directory with the identity `found`, and returns the identity of that start.
+/// `None` for a new directory. It changes nothing.
+fn next_identity(
+    path: &Path,
+    found: Option<Identity>,
+    node: NodeId,
+    cluster: Option<(&ClusterKey, BootstrapMode)>,
+) -> Result<Option<Identity>, DataDirError> {
+    removal::check(path)?;
+    let Some(identity) = found else {
+        refuse_foreign(path)?;
+        return check_founder(cluster).map(|()| None);
+    };
+    let identity = identity.in_cluster(cluster.map(|(key, entry)| (key.cluster, entry)));
+    let identity = identity.and_then(|identity| identity.next_incarnation(node));
+    identity.map(Some).map_err(|error| DataDirError::Identity { path: path.into(), error })
+}
+
+/// A founder's first start derives the administrator key from the cluster secret.
+fn check_founder(cluster: Option<(&ClusterKey, BootstrapMode)>) -> Result<(), DataDirError> {
+    match cluster {
+        Some((key, entry)) if entry != BootstrapMode::Joiner && admin_key::derive(key).is_none() => {
+            Err(DataDirError::FounderWithoutSecret)
+        }
+        _ => Ok(()),
     }
 }
 

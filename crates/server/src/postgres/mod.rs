@@ -59,6 +59,11 @@ impl Database {
     }
 }
 
+/// Loads the files that the URL names, as every connection does.
+pub(crate) fn check_files(source: &UrlSource) -> Result<(), String> {
+    tls::client(&source.parse()?).map(drop)
+}
+
 /// A connection is kept only after a success.
 async fn execute(
     connector: &mut Connector,

@@ -10,7 +10,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::accept::{AcceptLimits, Acceptor, Admission};
 use crate::admin::AdminSettings;
-use crate::config::{Config, Protocol};
+use crate::config::{Config, ListenerConfig, Protocol};
 use crate::net::{BoundSocket, Listener};
 use crate::quic::{Quic, QuicSocket, Shared};
 use crate::status::Phase;
@@ -25,20 +25,13 @@ const OTHER_DESCRIPTORS: usize = 64;
 pub(super) struct ClientListeners {
     /// One per configured listener, in the same order.
     sockets: Vec<BoundSocket>,
-    pub(super) tls: Option<Arc<Certificate>>,
+    tls: Option<Arc<Certificate>>,
 }
 
 impl ClientListeners {
-    /// Binds the addresses and loads the certificate. Clients cannot connect yet.
-    pub(super) fn bind(config: &Config) -> Result<Self, ServerError> {
-        let tls = config.tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
-        let mut sockets = Vec::new();
-        for one in &config.listeners {
-            let bound = bind("clients", one.bind)?;
-            let (purpose, address) = ("QUIC clients (UDP)", bound.address);
-            let bound = if one.quic { bound.with_udp() } else { Ok(bound) };
-            sockets.push(bound.map_err(|error| ServerError::Bind { what: purpose, address, error })?);
-        }
+    /// Binds the addresses. Clients cannot connect yet.
+    pub(super) fn bind(config: &Config, tls: Option<Arc<Certificate>>) -> Result<Self, ServerError> {
+        let sockets = config.listeners.iter().map(bind_listener).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { sockets, tls })
     }
 
@@ -51,6 +44,13 @@ impl ClientListeners {
     pub(super) fn address(&self) -> SocketAddr {
         self.sockets[0].address
     }
+}
+
+pub(super) fn bind_listener(listener: &ListenerConfig) -> Result<BoundSocket, ServerError> {
+    let bound = bind("clients", listener.bind)?;
+    let address = bound.address;
+    let bound = if listener.quic { bound.with_udp() } else { Ok(bound) };
+    bound.map_err(|error| ServerError::Bind { what: "QUIC clients (UDP)", address, error })
 }
 
 pub(super) fn bind(purpose: &'static str, address: SocketAddr) -> Result<BoundSocket, ServerError> {

@@ -2,8 +2,10 @@
 //!
 //! Every failure is reported, and shuts the node down in the same way.
 
+mod check;
 mod clients;
 mod disk_space;
+mod inputs;
 mod peers;
 mod pending;
 mod resharding;
@@ -14,20 +16,18 @@ mod supervise;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use lockgate_engine::Level;
 
-use crate::config::{Config, IoDriver};
-use crate::driver::uring::UringDriver;
+pub use self::check::{Checked, check};
+use crate::config::Config;
 use crate::error::{Failure, ServerError};
-use crate::objects::BackupKey;
-use crate::tls::{Certificate, Certificates};
 use clients::{ClientListeners, bind, raise_open_file_limit};
+use inputs::Inputs;
 use peers::PeerListener;
-use supervise::{Event, Node};
+use supervise::{AdminPort, Event, Node};
 
 /// Channel capacity for signals and stop requests, in addition to the shards' events.
 const SPARE_EVENTS: usize = 16;
@@ -55,28 +55,18 @@ fn run_node(
     (sender, receiver): Events,
     on_ready: impl FnOnce(Addresses),
 ) -> Result<(), ServerError> {
-    // Check easily fixed problems first, so that they leave no new data directory behind.
-    if config.io_driver == IoDriver::Uring {
-        drop(UringDriver::new().map_err(ServerError::NoUring)?);
-    }
-    let client_listeners = ClientListeners::bind(config)?;
-    let peer_listener = PeerListener::bind(config, &client_listeners)?;
-    let admin = bind("admin", config.admin_listen)?;
-    let admin_tls = config.admin_tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?;
-    let backup_key = config
-        .object_store
-        .key_file
-        .as_ref()
-        .map(|file| BackupKey::read(file).map_err(|error| ServerError::BackupKey { file: file.clone(), error }));
-    let backup_key = backup_key.transpose()?;
-    // Shards keep many files open during recovery, and while they wait for other nodes.
+    // Shards keep many files open during recovery, and while they wait for other nodes. The admin port's share of the
+    // limit is computed next.
     raise_open_file_limit();
+    // Check easily fixed problems first, so that they leave no new data directory behind.
+    let Inputs { certificates, cluster_key, backup_key, admin_access, admin_settings } = Inputs::load(config)?;
+    let client_listeners = ClientListeners::bind(config, certificates.clients.clone())?;
+    let peer_listener = PeerListener::bind(config, cluster_key.clone(), certificates.nodes.clone(), &client_listeners)?;
+    let admin =
+        AdminPort { socket: bind("admin", config.admin_listen)?, access: admin_access, settings: admin_settings };
     // `Node::start` locks the data directory, checks its identity, and serves probes from then on, because the
     // remaining steps may take long.
     let cluster = peer_listener.as_ref().map(PeerListener::cluster);
-    let cluster_key = cluster.map(|(key, _)| key.clone());
-    let nodes = peer_listener.as_ref().and_then(PeerListener::certificate);
-    let certificates = Certificates { clients: client_listeners.tls.clone(), nodes, admin: admin_tls.map(Arc::new) };
     let mut node = Node::start(config, cluster, admin, certificates, with_signals, &sender, receiver)?;
     let config = &config.fitted_to_volume();
     let (client, peer) = (client_listeners.address(), peer_listener.as_ref().map(PeerListener::address));

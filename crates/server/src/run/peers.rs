@@ -35,18 +35,15 @@ pub(super) struct PeerListener {
 }
 
 impl PeerListener {
-    /// Binds the address, and loads the cluster secret and the peer certificate. Peers cannot connect yet. `None` for a
-    /// standalone node.
-    pub(super) fn bind(config: &Config, client_listeners: &ClientListeners) -> Result<Option<Self>, ServerError> {
-        let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone, is_private, entry, .. }) =
-            &config.cluster
-        else {
-            return Ok(None);
-        };
-        let key = ClusterKey::read(secret_file).and_then(|key| key.for_node(config.node));
-        let key = key.map_err(|error| ServerError::ClusterKey { file: secret_file.clone(), error })?;
-        let tls = tls.as_ref().map(|files| Certificate::load_for(files, Some(&cluster.peer_address.host)));
-        let tls = tls.transpose().map_err(ServerError::Tls)?.map(Arc::new);
+    /// Binds the address. Peers cannot connect yet. `None` for a standalone node, which has no key.
+    pub(super) fn bind(
+        config: &Config,
+        key: Option<ClusterKey>,
+        tls: Option<Arc<Certificate>>,
+        client_listeners: &ClientListeners,
+    ) -> Result<Option<Self>, ServerError> {
+        let Some((cluster, key)) = config.cluster.as_ref().zip(key) else { return Ok(None) };
+        let ClusterConfig { peer_listen, nodes, zone, is_private, entry, .. } = cluster;
         let socket = bind("other nodes", *peer_listen)?;
         let own = &cluster.peer_address;
         let resolves =
@@ -113,10 +110,6 @@ impl PeerListener {
 
     pub(super) fn cluster(&self) -> (&ClusterKey, BootstrapMode) {
         (&self.key, self.entry)
-    }
-
-    pub(super) fn certificate(&self) -> Option<Arc<Certificate>> {
-        self.tls.clone()
     }
 
     pub(super) fn address(&self) -> SocketAddr {

@@ -60,6 +60,13 @@ pub(super) enum Event {
     Failed(Failure),
 }
 
+/// The admin port's bound socket, and how it is served.
+pub(super) struct AdminPort {
+    pub(super) socket: BoundSocket,
+    pub(super) access: Access,
+    pub(super) settings: AdminSettings,
+}
+
 /// A node's threads and their shared state.
 pub(super) struct Node {
     /// Locked for the node's lifetime.
@@ -93,18 +100,17 @@ impl Node {
     pub(super) fn start(
         config: &Config,
         cluster: Option<(&ClusterKey, BootstrapMode)>,
-        admin: BoundSocket,
+        admin: AdminPort,
         certificates: Certificates,
         with_signals: bool,
         sender: &Sender<Event>,
         events: Receiver<Event>,
     ) -> Result<Self, ServerError> {
         crate::os_error::check_minimum().map_err(ServerError::Thread)?;
-        let admin_access = Access::load(config)?;
-        let admin_settings = AdminSettings::load(config)?;
-        let admin_address = admin.address;
+        let AdminPort { socket, access: admin_access, settings: admin_settings } = admin;
+        let admin_address = socket.address;
         let listener =
-            admin.listen().map_err(|error| ServerError::Bind { what: "admin", address: admin_address, error })?;
+            socket.listen().map_err(|error| ServerError::Bind { what: "admin", address: admin_address, error })?;
         let data = DataDir::open(&config.data_dir, config.node, config.shards, cluster);
         let data = data.map_err(ServerError::DataDir)?;
         let identity = &data.identity;

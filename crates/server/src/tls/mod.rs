@@ -154,6 +154,7 @@ struct Seen {
 }
 
 impl Certificate {
+    #[cfg(test)]
     pub(crate) fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         Self::load_for(files, None)
     }
