@@ -2,6 +2,7 @@
 
 mod certificates;
 mod listeners;
+mod openssl_files;
 mod other_languages;
 mod quic;
 mod tls;
