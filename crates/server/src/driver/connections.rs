@@ -213,7 +213,10 @@ impl<S: Socket> Connections<S> {
     }
 
     pub(super) fn remove(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.remove(&id) {
+        if let Some(mut connection) = self.connections.remove(&id) {
+            if let Some(refused) = connection.unread_refusal() {
+                self.transports.refuse(refused);
+            }
             if let State::Flushing(deadline) | State::Lingering(deadline) = connection.state {
                 self.deadlines.remove(&(deadline, id));
             }

@@ -1,3 +1,4 @@
+mod alerts;
 mod closes;
 mod fairness;
 mod feed;
@@ -20,6 +21,7 @@ use super::uring::UringDriver;
 use super::*;
 use crate::not_run::not_run;
 use crate::timeouts::bound;
+use alerts::an_alert_before_a_reset_is_counted;
 use closes::unread_input_does_not_destroy_the_last_response;
 use fairness::{
     a_deferred_client_counts_as_alive, a_short_response_goes_before_bulky_ones,
@@ -63,6 +65,7 @@ every_driver_keeps! {
     peer_input_is_always_decoded_as_frames
     peers_exchange_frames_over_tls
     both_peers_report_a_tls_mismatch
+    an_alert_before_a_reset_is_counted
     eof_closes_a_peer_connection
     bytes_written_to_a_peer_are_reported_with_the_next_event
     many_pieces_are_sent_as_one_stream

@@ -97,6 +97,15 @@ impl<S: Socket> Connection<S> {
             && self.incoming.first_bytes().is_empty()
     }
 
+    /// Why a TLS client that is gone has aborted its handshake. OpenSSL's clients and HAProxy's checks reset the
+    /// connection right after their alert, so the kernel often reports the reset first.
+    pub(super) fn unread_refusal(&mut self) -> Option<Refused> {
+        if self.state != State::Open || !self.is_unused() || !self.transport.is_tls() {
+            return None;
+        }
+        self.transport.read(&mut Vec::with_capacity(1)).err()?.downcast().ok()
+    }
+
     /// Detects the transport and protocol, and then returns the first frame once it is complete.
     pub(super) fn detect(&mut self, limit: u32) -> Result<Option<Received>, Refused> {
         let preface = Preface::of(self.incoming.first_bytes());

@@ -9,7 +9,7 @@ use super::*;
 use crate::tls::{Certificate, TlsFile, TlsFiles};
 
 /// A self-signed certificate for this address, which is also its own CA.
-fn certificate(address: &str) -> Arc<Certificate> {
+pub(super) fn certificate(address: &str) -> Arc<Certificate> {
     let directory = tempfile::tempdir().unwrap();
     let key = KeyPair::generate().unwrap();
     let signed = CertificateParams::new(vec![address.to_owned()]).unwrap().self_signed(&key).unwrap().pem();
