@@ -333,6 +333,13 @@ groups:
         annotations:
           summary: The client port's certificate on {{ $labels.instance }} expires within 14 days
           description: Renew it; no restart is needed.
+      - alert: LockgateCertificateRejected
+        expr: increase(lockgate_handshakes_failed_total{reason="certificate"}[5m]) > 20
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Clients keep rejecting the certificate of {{ $labels.instance }}
+          description: Make the load balancer and every client trust its CA, and check its names.
       - alert: LockgatePeerCertificateExpiring
         expr: lockgate_peer_certificate_expires_at_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -57,6 +57,8 @@ tests:
       - { series: 'lockgate_accept_failures_total{job="AcceptsFailing"}', values: 0x9 1x70 }
       - series: 'lockgate_certificate_expires_at_seconds{job="CertificateExpiring"}'
         values: 1300000x9 1200000x29 9000000x40
+      - series: 'lockgate_handshakes_failed_total{job="CertificateRejected",reason="certificate"}'
+        values: 0x9 30+30x29 900x40
       - series: 'lockgate_peer_certificate_expires_at_seconds{job="PeerCertificateExpiring"}'
         values: 1300000x9 1200000x29 9000000x40
       - series: 'lockgate_admin_certificate_expires_at_seconds{job="AdminCertificateExpiring"}'
@@ -145,6 +147,7 @@ tests:
           - { labels: '{alertname="LockgateQueueFallingBehind",job="QueueFallingBehind"}', value: 1 }
           - { labels: '{alertname="LockgateGroupFallingBehind",job="GroupFallingBehind"}', value: 1 }
           - { labels: '{alertname="LockgateNodeNotReady",job="NodeNotReady"}', value: 1 }
+          - { labels: '{alertname="LockgateCertificateRejected",job="CertificateRejected"}', value: 1 }
           - { labels: '{alertname="LockgateJournalSlow",job="JournalSlow"}', value: 1 }
           - { labels: '{alertname="LockgatePublishesRejected",job="PublishesRejected"}', value: 1 }
           - { labels: '{alertname="LockgateBackpressure",job="Backpressure"}', value: 1 }

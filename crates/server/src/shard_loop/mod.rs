@@ -430,7 +430,7 @@ impl<D: Driver> ShardLoop<D> {
                     self.local.handle(now, route, event, &mut self.shard, &mut self.out);
                 }
                 Message::Sample(time, resources) => {
-                    self.shard.sample_host_problems(|| self.status.certificates.problems());
+                    self.shard.sample_host_problems(|| self.status.sample_certificate_problems());
                     self.shard.sample_redis_errors(|| self.status.redis_errors.recent());
                     self.handle(now, Input::Sample { time, resources });
                 }

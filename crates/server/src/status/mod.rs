@@ -2,6 +2,7 @@
 //! admin thread and the acceptor.
 
 pub(crate) mod events;
+mod rejections;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -20,6 +21,7 @@ use lockgate_wire::{ConnectionId, NodeId, ShardId};
 use tokio::sync::watch;
 
 use self::events::Events;
+use self::rejections::Rejections;
 use crate::config::IoDriver;
 use crate::driver::handshake::Transports;
 use crate::tls::Certificates;
@@ -81,6 +83,8 @@ pub(crate) struct NodeStatus {
     pub(crate) quic_transports: Mutex<Transports>,
     pub(crate) redis_errors: Arc<ErrorStats>,
     pub(crate) certificates: Certificates,
+    /// Whether clients reject a reloaded certificate.
+    rejections: Mutex<Rejections>,
     /// The nodes in the newest view, or the founders if those are more; 0: the node is standalone.
     pub(crate) cluster_size: AtomicUsize,
     /// Each peer's connection state, and its description.
@@ -168,6 +172,7 @@ impl NodeStatus {
             quic_transports: Mutex::default(),
             redis_errors: Arc::default(),
             certificates: Certificates::default(),
+            rejections: Mutex::default(),
             cluster_size: AtomicUsize::new(0),
             peers: Mutex::default(),
         }
