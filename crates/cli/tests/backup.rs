@@ -1,5 +1,6 @@
 //! `lockgate backup` with a directory as the object store.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -151,6 +152,39 @@ fn a_wrong_or_absent_key_is_explained() {
     assert!(error.contains("object_store.key_file"), "{error}");
     assert_eq!(node.json("backup status")["enabled"], false);
     assert!(node.json("cluster status")["backup"].is_null());
+}
+
+#[test]
+fn a_point_restores_after_a_key_rotation() {
+    let store = Store::new();
+    let (mut node, point) = store.backed_up();
+    let records = node.records("orders");
+    let [old, new] = [&store, &Store::new()].map(|store| fs::read_to_string(store.0.file("key")).unwrap());
+    let objects = || BTreeSet::from_iter(files(&store.0.file("objects")));
+    let restart_with = |node: &mut Node, keys: &str| {
+        node.broker.kill();
+        let before = objects();
+        fs::write(store.0.file("key"), keys).unwrap();
+        node.broker = node.broker.start_again(&node.scratch);
+        before
+    };
+
+    // Without the old key, the broker neither writes to the archive nor takes its objects for lost.
+    let before = restart_with(&mut node, &new);
+    for line in ["backup create --timeout 2m".to_owned(), format!("backup verify --point {point}")] {
+        let (_, error) = node.exits(1, &line);
+        assert!(error.contains("encrypted with another key"), "{error}");
+    }
+    assert_eq!(objects(), before);
+
+    restart_with(&mut node, &format!("{new}{old}"));
+    node.run(&format!("backup restore --topic orders --as before --point {point}"));
+    assert!(node.records("before") == records);
+    node.run("backup create --full --timeout 2m");
+
+    restart_with(&mut node, &new);
+    node.run("backup restore --topic orders --as after");
+    assert!(node.records("after") == records);
 }
 
 #[test]

@@ -22,8 +22,8 @@ pub(super) const KEY_FILE: Setting = setting(
     "object_store.key_file",
     Kind::File,
     "",
-    "File with the key that encrypts every object, from `lockgate backup key`. Required with `object_store.url`, and \
-     to restore.",
+    "File with keys from `lockgate backup key`, one per line. The first encrypts new objects, and all decrypt. Required \
+     with `object_store.url`, and to restore.",
 );
 pub(super) const ENDPOINT: Setting = setting(
     "object_store.endpoint",

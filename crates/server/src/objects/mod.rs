@@ -46,6 +46,7 @@ pub(crate) struct Objects {
 impl Objects {
     /// Starts the threads. A store is opened by its first request.
     pub(crate) fn start(config: &Config, key: BackupKey) -> io::Result<Self> {
+        tracing::info!("backup keys: {}; the first encrypts new objects", key.fingerprints());
         let placement = config.placement.clone();
         let runtime = Builder::new_multi_thread()
             .worker_threads(usize::from(config.shards).clamp(WORKERS_MIN, WORKERS_MAX))

@@ -52,7 +52,8 @@ impl Stores {
                     Some(Member { name, pack, range }) => (name, store.get_range(&pack, range).await?),
                     None => (&*key, store.get(&key).await?),
                 };
-                self.key.open(name, object).map(Response::Object).map_err(|why| undecryptable(&key, &store.url, why))
+                let opened = self.key.open(name, object);
+                opened.map(Response::Object).map_err(|why| undecryptable(&key, &store.url, &self.key, why))
             }
             Operation::List { directory, cursor } => self.list(&store, &directory, cursor).await,
             Operation::Delete { keys } => store.delete(&keys).await.map(|()| Response::Done),
@@ -138,11 +139,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn undecryptable(key: &str, url: &StoreUrl, why: Undecryptable) -> Failure {
+fn undecryptable(key: &str, url: &StoreUrl, own: &BackupKey, why: Undecryptable) -> Failure {
     match why {
-        Undecryptable::OtherKey => misconfigured(format!(
-            "object {key} in {url} is encrypted with another key; set object_store.key_file to the key of the cluster \
-             that wrote it"
+        Undecryptable::OtherKey(fingerprint) => misconfigured(format!(
+            "object {key} in {url} is encrypted with another key ({fingerprint}, but this node has {}); add the key \
+             that wrote it to object_store.key_file on every node, and restart",
+            own.fingerprints()
         )),
         Undecryptable::Header => damaged(format!(
             "object {key} in {url} is damaged: its header is invalid; if a later release wrote it, upgrade this node"
