@@ -18,6 +18,7 @@ use lockgate_engine_cluster::cluster::Peers;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{LogIndex, NodeId, ReplicaId};
 
+use super::admin_recovery::AdminRecovery;
 use super::controller::Controller;
 use super::database::Database;
 use super::follower::Follower;
@@ -56,6 +57,7 @@ impl Metadata {
         Self {
             controller,
             registration: Default::default(),
+            admin_recovery: AdminRecovery::new(env),
             heartbeats: Default::default(),
             follower,
             is_outside_quorum: false,

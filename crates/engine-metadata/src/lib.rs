@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "only the engine's own crates use this one")]
 
+mod admin_recovery;
 mod assignments;
 mod backups;
 mod bootstrap;
@@ -55,6 +56,7 @@ use lockgate_engine_cluster::routing::Detours;
 use lockgate_storage::disk::DiskResult;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, proto};
 
+use self::admin_recovery::AdminRecovery;
 pub use self::backups::Backups;
 use self::controller::{Controller, OF_NODE};
 pub use self::database::Leadership;
@@ -74,6 +76,7 @@ pub use self::report::{redact, redact_backup};
 pub struct Metadata {
     pub controller: Controller,
     registration: Registration,
+    admin_recovery: AdminRecovery,
     heartbeats: Heartbeats,
     follower: Follower,
     /// The leader has reported that this node's replica is no longer in the catalog's group.
@@ -359,6 +362,7 @@ impl Metadata {
     #[inline]
     pub fn maintain(&mut self, cx: &mut Context<'_>, is_draining: bool) {
         self.controller.maintain(cx.env, cx.outbox, cx.raft, is_draining);
+        self.admin_recovery.run(cx, &mut self.controller, &self.heartbeats);
         if let Some(peers) = &mut cx.peers {
             self.feed.respond(cx.env, cx.outbox, cx.raft, peers, &mut self.controller, self.follower.copy());
         }
@@ -397,6 +401,7 @@ impl Metadata {
             heartbeat,
             planner,
             self.controller.deadline(),
+            self.admin_recovery.deadline(),
             self.follower.deadline(env.now.mono),
             self.feed.deadline(),
             self.backups.deadline(env, &self.controller),

@@ -5,6 +5,7 @@
 mod access;
 mod access_matrix;
 mod admin_access;
+mod admin_recovery;
 mod blocked;
 mod cache_transactions;
 mod caches;

@@ -167,6 +167,8 @@ pub struct AccessSettings {
     pub is_exposed: bool,
     /// The key created with the data directory. The catalog adopts it if it has no other yet.
     pub admin_key: Option<ApiKey>,
+    /// The key that an operator has requested for this start, to regain access. The node adds it to the catalog once.
+    pub recovery_key: Option<ApiKey>,
     /// The rounds of new SCRAM verifiers. `None`: the cluster's default.
     pub scram_iterations: Option<u32>,
 }

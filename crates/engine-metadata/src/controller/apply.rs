@@ -111,7 +111,10 @@ impl Controller {
             }
             (Some(Wanted::OfNode), Err(error)) => relay::log_rejection(outbox, &error),
             // The catalog has changed meanwhile. What is still needed is proposed again.
-            (Some(Wanted::Opening | Wanted::Reconciliation | Wanted::Registration(_)), Err(_)) => {}
+            (
+                Some(Wanted::Opening | Wanted::Reconciliation | Wanted::Registration(_) | Wanted::RecoveryKey),
+                Err(_),
+            ) => {}
             (None, _) | (Some(_), Ok(_)) => {}
         }
     }

@@ -45,6 +45,8 @@ enum Wanted {
     Request(Origin),
     /// A new API key, which only the requesting client receives.
     ApiKey(Origin, ApiKey),
+    /// The key with which this node's operator regains access.
+    RecoveryKey,
     ProducerIds,
     /// Added partitions are opened.
     Opening,
@@ -203,6 +205,13 @@ impl Controller {
             time: env.now.wall,
         };
         drop(self.propose(env, raft, &command, Wanted::Cluster));
+    }
+
+    /// Proposes this node's recovery key, unless that is in flight. The caller repeats it until its view has the key.
+    pub(crate) fn propose_recovery_key(&mut self, env: &Env, raft: &mut Raft, command: &Command) {
+        if !self.proposed.iter().any(|(_, wanted)| matches!(wanted, Wanted::RecoveryKey)) {
+            drop(self.propose(env, raft, command, Wanted::RecoveryKey));
+        }
     }
 
     /// Logs an error if authentication is required but there are no principals.

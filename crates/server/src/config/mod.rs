@@ -331,6 +331,7 @@ impl Config {
             access: AccessSettings {
                 is_exposed: self.is_exposed(),
                 admin_key: None,
+                recovery_key: None,
                 scram_iterations: self.kafka.scram_iterations,
             },
             peers: None,

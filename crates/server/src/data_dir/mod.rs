@@ -8,6 +8,7 @@ mod identity;
 mod inspection;
 mod lock;
 mod reading;
+pub(crate) mod recovery_key;
 mod removal;
 mod resume_key;
 pub(crate) mod site;

@@ -13,6 +13,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError, panic_text, resharding};
 use crate::clock::{Clock, boot};
 use crate::config::{Backend, Config, IoDriver};
+use crate::data_dir::recovery_key;
 use crate::data_dir::site::site;
 use crate::disk::copy_on_write;
 use crate::driver::Driver;
@@ -75,6 +76,7 @@ impl Node {
         let mut node = config.for_node(&self.data.identity, self.data.resume_key.clone());
         node.limits.backup.site = site(&config.data_dir);
         node.access.admin_key.clone_from(&self.data.admin_key);
+        node.access.recovery_key = recovery_key::take_requested(&config.data_dir);
         node.boot = boot();
         let (peers, dialler) =
             peer_listener.map(|peer_listener| self.start_peers(peer_listener, events)).transpose()?.unzip();

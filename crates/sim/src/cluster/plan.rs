@@ -301,7 +301,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
         scrub: ScrubSettings { bytes_per_second: 64 << 20, every_ms: SCRUB_EVERY_MS },
         limits: with_pace(seed, Limits { seal_after_ms: rng.magnitude(100..=30_000), ..Limits::default() }),
         resume_key: ResumeKey::new([id as u8; ResumeKey::BYTES]),
-        access: AccessSettings { is_exposed: false, admin_key: Some(admin_key()), scram_iterations: None },
+        access: AccessSettings { is_exposed: false, admin_key: Some(admin_key()), ..AccessSettings::default() },
         peers: Some(PeerSettings {
             member: Default::default(),
             nodes: (1..=nodes).map(address).collect(),

@@ -107,7 +107,11 @@ impl Plan {
             scrub: draw_scrub(rng),
             limits: with_pace(seed, Limits { seal_after_ms: rng.magnitude(100..=30_000), ..draw_limits(rng) }),
             resume_key: ResumeKey::new([7; ResumeKey::BYTES]),
-            access: AccessSettings { is_exposed: rng.coin(), admin_key: Some(admin_key()), scram_iterations: None },
+            access: AccessSettings {
+                is_exposed: rng.coin(),
+                admin_key: Some(admin_key()),
+                ..AccessSettings::default()
+            },
             peers: None,
             version: "sim".to_owned(),
             log_level: "info",
