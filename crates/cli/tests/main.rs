@@ -25,6 +25,7 @@ mod printed_settings;
 mod private;
 mod process;
 mod queue;
+mod recipe;
 mod records;
 mod recovery_table;
 mod storage_tool;

@@ -145,6 +145,12 @@ pub(crate) fn begin(scratch: &Scratch, settings: &[(&str, &str)]) -> Starting {
     begin_under(scratch, &[], settings)
 }
 
+/// Like [`begin`], on this port.
+pub(crate) fn begin_on(scratch: &Scratch, port: &str, settings: &[(&str, &str)]) -> Starting {
+    let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    Starting::spawn(scratch, port, vec![LOCKGATE.to_owned()], settings)
+}
+
 /// A ready broker with the product's default journal sizes.
 pub(crate) fn launch_with_defaults(scratch: &Scratch, settings: &[(&str, &str)]) -> Broker {
     begin_under(scratch, &["env", "-u", SMALL_JOURNAL.0], settings).wait_ready()
