@@ -61,6 +61,8 @@ pub struct ViewLease {
     pub until: MonoTime,
     /// How far the node's wall clock is ahead of most of its peers'. Nothing ages by that part.
     pub clock_lead_ms: u64,
+    /// The previous lease has not ended, so nothing waits for this one.
+    pub is_seamless: bool,
 }
 
 /// How long an object is likely to be needed.
@@ -277,6 +279,20 @@ pub struct VolumeUse {
     pub topics: BTreeMap<TopicId, u64>,
     /// The largest state, whose next checkpoint is written before the previous one is deleted.
     pub checkpoint_bytes: u64,
+}
+
+impl MeshFrame {
+    /// Whether its shard has to be woken. A frame that only updates state may wait, because every round starts with the
+    /// frames that have arrived, and even an idle shard has a round each second.
+    #[inline]
+    pub fn is_urgent(&self) -> bool {
+        match &*self.0 {
+            Message::ViewLease(lease) => !lease.is_seamless,
+            Message::Volume(volume) => !volume.topics.is_empty(),
+            Message::Usage(_) => false,
+            _ => true,
+        }
+    }
 }
 
 /// One line without payloads or secrets.

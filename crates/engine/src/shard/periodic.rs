@@ -69,7 +69,8 @@ impl Shard {
         self.core.with_metadata(Metadata::tick);
         if let Some(until) = self.core.metadata.as_mut().and_then(|one| one.renew_view_lease(&self.core.env)) {
             let clock_lead_ms = self.core.peers.as_ref().map_or(0, |peers| peers.clock_lead_ms(&self.core.env));
-            let lease = ViewLease { until, clock_lead_ms };
+            let is_seamless = self.core.env.now.mono < self.core.env.view_lease_end;
+            let lease = ViewLease { until, clock_lead_ms, is_seamless };
             self.core.outbox.broadcast(|| Message::ViewLease(lease));
             self.extend_view_lease(lease);
         }

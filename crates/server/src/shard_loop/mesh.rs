@@ -1,4 +1,5 @@
-//! A shard's messages for the other shards. Each gets the frames of one step as one message, with one wake-up.
+//! A shard's messages for the other shards. Each gets the frames of one step as one message, with at most one
+//! wake-up.
 
 use std::sync::Arc;
 
@@ -13,6 +14,8 @@ struct Destination {
     /// The messages that found its inbox full.
     overflow: Outbox<Message>,
     is_pending: bool,
+    /// One of the pending messages cannot wait for the shard's next round.
+    needs_waking: bool,
 }
 
 /// See the module.
@@ -26,7 +29,8 @@ pub(super) struct Mesh {
 
 impl Mesh {
     pub(super) fn new(own: ShardId, inboxes: Arc<[InboxSender]>) -> Self {
-        let idle = |_| Destination { batch: Vec::new(), overflow: Outbox::new(), is_pending: false };
+        let idle =
+            |_| Destination { batch: Vec::new(), overflow: Outbox::new(), is_pending: false, needs_waking: false };
         Self { own, destinations: inboxes.iter().map(idle).collect(), inboxes, pending: Vec::new() }
     }
 
@@ -36,12 +40,14 @@ impl Mesh {
 
     pub(super) fn send_frame(&mut self, to: ShardId, frame: MeshFrame) {
         let at = self.mark_pending(to);
+        self.destinations[at].needs_waking |= frame.is_urgent();
         self.destinations[at].batch.push(frame);
     }
 
     /// Sends a message behind the frames so far.
     pub(super) fn send(&mut self, to: ShardId, message: Message) {
         let at = self.mark_pending(to);
+        self.destinations[at].needs_waking = true;
         self.close_batch(at);
         self.put(at, message);
     }
@@ -78,10 +84,12 @@ impl Mesh {
         let mut pending = std::mem::take(&mut self.pending);
         pending.retain(|&at| {
             self.close_batch(at);
-            let Destination { overflow, is_pending, .. } = &mut self.destinations[at];
+            let Destination { overflow, is_pending, needs_waking, .. } = &mut self.destinations[at];
             overflow.retry(|message| self.inboxes[at].try_put(message));
-            self.inboxes[at].wake();
             *is_pending = overflow.len() > 0;
+            if std::mem::replace(needs_waking, *is_pending) || *is_pending {
+                self.inboxes[at].wake();
+            }
             *is_pending
         });
         self.pending = pending;

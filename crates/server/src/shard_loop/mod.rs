@@ -74,7 +74,7 @@ const PUBLISH_EVERY_MS: u64 = 250;
 const PUBLISH_EVERY_MS_MAX: u64 = 1_000;
 const PUBLISH_COST_RATIO: u64 = 400;
 /// In a cluster, the next ping causes a round within this much more time, so an idle shard need not wake to publish.
-const PUBLISH_SLACK_MS: u64 = 300;
+const PUBLISH_SLACK_MS: u64 = 500;
 /// The periods of the load that other shards see, and of the engine's. An idle shard has a round every second.
 const LOAD_PERIODS_MS: [u64; 2] = [100, 950];
 
