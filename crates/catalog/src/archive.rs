@@ -314,6 +314,7 @@ pub struct Fences {
 
 impl Backups {
     /// The restore that is running.
+    #[inline]
     pub fn running_restore(&self) -> Option<&Restore> {
         self.restore.as_ref().filter(|restore| !restore.is_done)
     }
@@ -342,6 +343,7 @@ impl Backups {
     }
 
     /// Whether this topic's data is still being restored.
+    #[inline]
     pub fn is_restoring(&self, topic: TopicId) -> bool {
         self.holds.get(&topic.0) == Some(&true)
     }

@@ -163,11 +163,13 @@ impl Catalog {
     }
 
     /// Who there is, and what each may do.
+    #[inline]
     pub fn access(&self) -> &Access {
         &self.view.access
     }
 
     /// The log index of the last command that changed anything.
+    #[inline]
     pub fn version(&self) -> u64 {
         self.view.version
     }

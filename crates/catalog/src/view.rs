@@ -172,6 +172,7 @@ pub struct Growth {
 
 impl TopicView {
     /// The growth that is not over, if there is one.
+    #[inline]
     pub fn growing(&self) -> Option<&Growth> {
         self.growths.last().filter(|growth| growth.fences.is_empty())
     }
@@ -245,6 +246,7 @@ impl ClusterView {
     }
 
     /// Whether all of these [features](crate::features) are finalized.
+    #[inline]
     pub fn has_features(&self, features: u64) -> bool {
         crate::features::missing(features, self.features) == 0
     }

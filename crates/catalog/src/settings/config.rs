@@ -168,6 +168,7 @@ impl TopicConfig {
 
     /// When a replica counts a batch as durable, where there are so many. One that forgets what it acknowledged would need another protocol
     /// than Raft: who has others syncs always.
+    #[inline]
     pub fn fsync_with(&self, replicas: u32) -> Fsync {
         if replicas > 1 { Fsync::Always } else { self.fsync }
     }

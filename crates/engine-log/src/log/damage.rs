@@ -37,7 +37,7 @@ impl Damaged {
     /// Whether this log has damage that affects readers.
     #[inline]
     pub fn is_of_log(&self, log: &Log) -> bool {
-        self.0.range((log.segments.start_offset(), 0)..).any(|(_, place)| place.is_of_log)
+        !self.0.is_empty() && self.0.range((log.segments.start_offset(), 0)..).any(|(_, place)| place.is_of_log)
     }
 
     /// A read of the scrub has ended.

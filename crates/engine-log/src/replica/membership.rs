@@ -85,6 +85,7 @@ impl Replica {
 
     /// The preferred replica, if this one leads instead. With two replicas, a damaged one is not replaced, so the
     /// leadership does not return to it.
+    #[inline]
     pub(crate) fn stands_in_for(&self) -> Option<ReplicaId> {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving() && self.can_be_replaced())?;
         assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id)

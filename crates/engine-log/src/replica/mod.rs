@@ -184,6 +184,7 @@ impl Replica {
     }
 
     /// Whether the other replicas form a majority without it.
+    #[inline]
     pub fn can_be_replaced(&self) -> bool {
         self.placed
             .as_ref()

@@ -52,6 +52,7 @@ impl Fencing {
     }
 
     /// The fence that the controller waits for, as far as the catalog shows.
+    #[inline]
     fn awaited_fence(&self, replica: &Replica) -> Option<Fence> {
         let wanted = replica.placed.as_ref()?.1.growing()?.version;
         Some(self.up).filter(|up| up.version == wanted)
@@ -111,6 +112,7 @@ fn not_known_here(replica: &Replica, version: u32) -> Error {
 }
 
 /// The version of an expansion for which this log has no fence yet.
+#[inline]
 fn wanted_fence(replica: &Replica, state: &State) -> Option<u32> {
     let (_, topic) = replica.placed.as_ref()?;
     let growth = topic.growing().filter(|growth| replica.partition.partition < growth.before)?;
