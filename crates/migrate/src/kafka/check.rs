@@ -77,7 +77,7 @@ pub async fn check(source: SourceConfig, target: Option<&Target>, selection: &Se
         Some(count) => format!("the source's {count} client quotas are not copied"),
         None => "the source does not list its client quotas, and none are copied".into(),
     };
-    report.findings.push(Finding::warning("quotas", problem, "give each application a tenant with quotas"));
+    report.findings.push(Finding::warning("quotas", problem, "set them again with `lockgate user quota`"));
     Ok(report)
 }
 
