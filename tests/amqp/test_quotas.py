@@ -150,3 +150,25 @@ def test_a_full_tenant_can_consume_but_not_publish(tenant, neighbour):
         neighbour.assert_served()
         tenant.limit("stored_bytes", "none")
         until(lambda: not refusal())
+
+
+@pytest.mark.parametrize("rate", ["publish_rate", "read_rate"])
+def test_a_keys_rate_only_slows_it(metered, tenant, rate):
+    metered.cli("key", "quota", f"{tenant.name}/app", f"{rate}=500KiB")
+    metered.sync()
+    before, sent = exceeded(metered, rate), bodies(6, 250 << 10)
+    with tenant.connect() as connection:
+        channel = confirming(connection)
+        for body in sent:
+            channel.basic_publish("", QUEUE, body)
+        deliveries = channel.consume(QUEUE, auto_ack=True, inactivity_timeout=PATIENCE)
+        assert [next(deliveries)[2] for _ in sent] == sent
+    until(lambda: exceeded(metered, rate) > before)
+
+
+def test_a_connection_is_told_its_keys_quota(metered, tenant, neighbour):
+    metered.cli("key", "quota", f"{tenant.name}/app", "connections=0")
+    metered.sync()
+    with pytest.raises(AMQPConnectionError, match=r"\(320\) .*API key .*connections quota of 0"):
+        tenant.connect()
+    neighbour.assert_served()

@@ -110,3 +110,16 @@ def test_a_lease_that_exhausts_the_rate_returns_all_that_it_takes(api, tenant):
 
     # A slow machine may skip a partition.
     until(leases_all)
+
+
+def test_a_keys_rate_rejects_only_its_own_requests(api):
+    topic, name = api.create_topic(), unique("key")
+    limited = api.using(api.create_key(name, "publish:topic:*"))
+    api.patch(f"/v1/api-keys/{name}/quotas", limits={"publish_rate": 1_000})
+    response = rejection(lambda: limited.send("POST", f"{topic}/records", {"records": [{"value": LARGE}]}))
+    assert failure(response) == (429, "limit_reached")
+    assert f"lockgate key quota {name} publish_rate" in response.text
+    api.publish(topic, {"value": LARGE})
+    assert limited.items(f"/v1/api-keys/{name}/quotas")[0]["limit"] == 1_000
+    assert [one["quotas"] for one in api.items("/v1/api-keys") if one["name"] == name] == [{"publish_rate": 1_000}]
+    assert api.send("PATCH", "/v1/users/absent/quotas", {"limits": {"connections": 1}}).status_code == 404

@@ -180,10 +180,8 @@ def test_timestamp_bounds_are_enforced(wire):
 @pytest.mark.parametrize(
     ("api", "fields"),
     [
-        ("AlterClientQuotas", {"entries": [{"entity": [{"entity_type": "user"}], "ops": [{"key": "k"}]}]}),
-        ("AlterReplicaLogDirs", {"dirs": [{"path": "/", "topics": [{"name": "t", "partitions": [0]}]}]}),
-        ("ElectLeaders", {"topic_partitions": [{"topic": "t", "partitions": [0]}]}),
-        ("ListPartitionReassignments", {}),
+        ("UpdateFeatures", {}),
+        ("DescribeQuorum", {}),
     ],
 )
 def test_an_unsupported_api_gets_an_error_response(wire, api, fields):

@@ -226,12 +226,6 @@ def test_too_few_iterations_are_rejected(secured):
         upsert(admin, unique("user"), SHA_256, PASSWORD, 4095)
 
 
-def test_users_have_no_quotas(root):
-    for version in root.versions("DescribeClientQuotas"):
-        response = root.call("DescribeClientQuotas", version, components=[], strict=False)
-        assert (response.error_code, response.entries) == (0, [])
-
-
 def test_an_anonymous_client_cannot_create_the_first_user(wire):
     assert create(wire, acl("ann", TOPIC, "a", READ)) == [SECURITY_DISABLED]
     secret = {"mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": bytes(32)}

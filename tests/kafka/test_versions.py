@@ -15,8 +15,11 @@ CHECKS = {}
 # test_security.py covers these.
 SECURITY = {"SaslHandshake", "SaslAuthenticate", "DescribeAcls"}
 # test_provisioning.py covers these.
-SECURITY |= {"CreateAcls", "DeleteAcls", "DescribeClientQuotas"}
+SECURITY |= {"CreateAcls", "DeleteAcls"}
 SECURITY |= {"AlterUserScramCredentials", "DescribeUserScramCredentials"}
+# test_user_quotas.py and test_placement.py cover these.
+OPERATIONS = {"DescribeClientQuotas", "AlterClientQuotas", "ElectLeaders", "AlterReplicaLogDirs"}
+OPERATIONS |= {"AlterPartitionReassignments", "ListPartitionReassignments"}
 # test_consumer_protocol.py covers these.
 CONSUMER_PROTOCOL = {"ConsumerGroupHeartbeat", "ConsumerGroupDescribe"}
 # apps/test_share_groups.py and the reference suite cover these.
@@ -500,7 +503,8 @@ def test_a_topic_id_does_not_address_a_later_topic_of_the_same_name(single, wire
 
 
 def test_every_advertised_api_has_a_check(wire):
-    assert {ApiKey(key).name for key in wire.advertised} == {*CHECKS, *SECURITY, *CONSUMER_PROTOCOL, *SHARE}
+    elsewhere = SECURITY | OPERATIONS | CONSUMER_PROTOCOL | SHARE
+    assert {ApiKey(key).name for key in wire.advertised} == {*CHECKS, *elsewhere}
 
 
 def test_a_future_api_versions_request_gets_the_version_0_layout(wire):

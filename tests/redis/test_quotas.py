@@ -54,6 +54,19 @@ def test_a_throttled_pipeline_completes_in_order_when_the_quota_is_removed(proxi
     assert [resp.read() for _ in range(101)] == ["OK", *range(1, 101)]
 
 
+def test_a_throttled_key_delays_no_other_key_of_its_cache(proxied, tenant, cache, resp):
+    key = proxied.cli("key", "create", f"{tenant}/other", f"--grant=manage:tenant:{tenant}").strip()
+    proxied.cli("key", "quota", f"{tenant}/app", "publish_rate=1KiB")
+    proxied.sync()
+    resp.store({"debt": "x" * 500_000})
+    resp.send(encode("SET", "bulk", "x" * 1_000) + encode("INCR", "count") * 50)
+    with Cache(proxied.address, f"{tenant}/default/cache", password=key).connect() as other:
+        assert [other.call("SET", f"large-{n}", "x" * 500_000) for n in range(3)] == ["OK"] * 3
+        assert other.call("GET", "count") is None
+    proxied.cli("key", "quota", f"{tenant}/app", "publish_rate=none")
+    assert [resp.read() for _ in range(51)] == ["OK", *range(1, 51)]
+
+
 def test_a_rejected_connection_is_told_the_quota(proxied: brokers.Cluster, tenant: str, cache: Cache) -> None:
     proxied.cli("tenant", "quota", tenant, "connections=0")
     proxied.sync()

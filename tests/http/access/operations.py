@@ -4,7 +4,7 @@ In paths and bodies, `$name` is the object: one that exists, or one that does no
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from .principals import CLUSTER, OTHER, OWN, PASSWORD, SCOPES
 
@@ -201,6 +201,10 @@ OPERATIONS = {
     "change_api_key": of_principal("api_key", body=GRANT),
     "change_role": of_principal("role", body=GRANT),
     "set_password": of_principal("user", body={"password": PASSWORD}),
+    "list_user_quotas": replace(of_principal("user"), allows=tenant_viewer),
+    "list_api_key_quotas": replace(of_principal("api_key"), allows=tenant_viewer),
+    "change_user_quotas": replace(of_principal("user", body={"limits": {}}), allows=cluster_manager),
+    "change_api_key_quotas": replace(of_principal("api_key", body={"limits": {}}), allows=cluster_manager),
     "delete_user": of_principal("user"),
     "delete_api_key": of_principal("api_key"),
     "delete_role": of_principal("role"),

@@ -21,11 +21,13 @@ DIFFERENCES = {
         *each(f"{ALLOW}:topic:*", "DescribeConfigs/topic DescribeProducers"),
         "deny:topic:Read DescribeProducers",
     ],
-    "Unless it is denied, any login may read the brokers' configuration, the empty list of client quotas, "
+    "Unless it is denied, any login may read the brokers' configuration, its own quotas, "
     "and the log directories of the topics that it may describe.": each(
         f"{ALLOW} deny:[tg]*", "DescribeConfigs/broker DescribeClientQuotas DescribeLogDirs"
     ),
-    "Changing the brokers' configuration is `INVALID_REQUEST` for every login.": ["* *AlterConfigs/broker"],
+    "Changing the brokers' configuration, apart from the reassignment throttle, "
+    "is `INVALID_REQUEST` for every login.": ["* *AlterConfigs/broker"],
+    "No ACL allows changing quotas or placement; that needs `manage:cluster:*`.": [],
     "Denying Describe on a topic denies everything with it. "
     "Denying DescribeConfigs also prevents Kafka clients from changing its settings.": [
         *each(

@@ -14,7 +14,6 @@ DIFFERENCES = {
         "ApiVersions.*.api_keys.*",
         "ApiVersions.*_features*",
         "SaslHandshake.*.mechanisms.*",
-        "CreateTopics.assigned.*",
         "*.config-unsupported.*",
     ],
     "A request without a leader epoch gets none. An epoch from the future is no error, and is not returned as a "
