@@ -41,6 +41,9 @@ pub struct Reassignment {
     /// Whether it is returning there.
     #[prost(bool, tag = "4")]
     pub is_cancelled: bool,
+    /// How many replicas it should have had there.
+    #[prost(uint32, tag = "5")]
+    pub replicas_before: u32,
 }
 
 /// See [`ClusterChange::Assign`](crate::change::ClusterChange::Assign).
@@ -75,6 +78,12 @@ impl Assignment {
 }
 
 impl TopicView {
+    /// The fewest replicas that any of its partitions should have.
+    pub fn min_replicas(&self) -> u32 {
+        let wanted = self.partitions.iter().map(|one| one.replication_factor(self.replication_factor));
+        wanted.min().unwrap_or(self.replication_factor)
+    }
+
     /// The most replicas that any of its partitions should have.
     pub fn max_replicas(&self) -> u32 {
         let wanted = self.partitions.iter().map(|one| one.replication_factor(self.replication_factor));

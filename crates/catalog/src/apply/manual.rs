@@ -41,32 +41,32 @@ impl Catalog {
     }
 }
 
-/// A reassignment that replaces another keeps the nodes from before the first.
+/// A reassignment that replaces another keeps the placement from before the first.
 fn reassign(next: &mut Assignment, target: &[u32], replication_factor: u32) {
-    let replicas = next.replication_factor(replication_factor).min(target.len() as u32);
-    let (before, was_automatic) = match next.reassignment() {
-        Some(earlier) => (earlier.before.clone(), earlier.was_automatic),
-        None => {
-            let (leader, mut nodes) = (final_leader(next), Vec::from_iter(next.target().map(|placed| placed.node.0)));
-            nodes.sort_by_key(|node| *node != leader.0);
-            (nodes, next.manual.is_none())
-        }
-    };
-    let reassignment = Reassignment { target: target.to_vec(), before, was_automatic, is_cancelled: false };
+    let earlier = next.reassignment().cloned().unwrap_or_else(|| {
+        let (leader, mut before) = (final_leader(next), Vec::from_iter(next.target().map(|placed| placed.node.0)));
+        before.sort_by_key(|node| *node != leader.0);
+        let replicas_before = next.replication_factor(replication_factor);
+        Reassignment { before, replicas_before, was_automatic: next.manual.is_none(), ..Default::default() }
+    });
+    let replicas = earlier.replicas_before.min(target.len() as u32);
+    let reassignment = Reassignment { target: target.to_vec(), is_cancelled: false, ..earlier };
     next.manual = Some(Box::new(ManualPlacement { replicas, reassignment: Some(reassignment) }));
 }
 
-/// A second cancellation leaves the replicas where they are, because an earlier node may be gone.
+/// The replicas stay where they are if they were too few before, and on a second cancellation, because an earlier node
+/// may be gone.
 fn turn_back(next: &mut Assignment) {
     let Some(manual) = &mut next.manual else { return };
     let Some(reassignment) = &mut manual.reassignment else { return };
-    if !std::mem::replace(&mut reassignment.is_cancelled, true) {
+    manual.replicas = reassignment.replicas_before;
+    let was_cancelled = std::mem::replace(&mut reassignment.is_cancelled, true);
+    if !was_cancelled && reassignment.before.len() >= manual.replicas as usize {
         reassignment.target.clone_from(&reassignment.before);
-        manual.replicas = manual.replicas.min(reassignment.before.len() as u32);
     } else if reassignment.was_automatic {
         release(next);
     } else {
-        (manual.replicas, manual.reassignment) = (reassignment.before.len() as u32, None);
+        manual.reassignment = None;
     }
 }
 
@@ -88,13 +88,12 @@ fn cancel_unwanted_move(next: &mut Assignment) {
 /// Ends a reassignment whose replicas are in place. They take its order, which Kafka's tools compare.
 pub(super) fn complete(next: &mut Assignment) {
     let is_done = |one: &&Reassignment| next.movement.is_none() && next.ends_on(&one.target);
-    let Some(Reassignment { target, was_automatic, is_cancelled, .. }) = next.reassignment().filter(is_done).cloned()
-    else {
-        return;
-    };
+    let Some(done) = next.reassignment().filter(is_done).cloned() else { return };
+    let Reassignment { target, replicas_before, was_automatic, is_cancelled, .. } = done;
+    let replicas = if is_cancelled { replicas_before } else { target.len() as u32 };
     next.replicas.sort_by_key(|placed| target.iter().position(|node| *node == placed.node.0));
     next.preferred_leader = NodeId(target[0]);
-    next.manual = Some(Box::new(ManualPlacement { replicas: target.len() as u32, reassignment: None }));
+    next.manual = Some(Box::new(ManualPlacement { replicas, reassignment: None }));
     if was_automatic && is_cancelled {
         release(next);
     }

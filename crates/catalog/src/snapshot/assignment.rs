@@ -80,7 +80,9 @@ impl StoredAssignment {
         });
         let is_placed = self.manual.as_ref().is_none_or(|ManualPlacement { replicas, reassignment }| {
             let mut lists = reassignment.iter().flat_map(|one| [&one.target, &one.before]);
-            (1..=MAX_REPLICATION_FACTOR).contains(replicas) && lists.all(|nodes| check_list(nodes).is_ok())
+            let mut counts = reassignment.iter().map(|one| &one.replicas_before).chain([replicas]);
+            counts.all(|count| (1..=MAX_REPLICATION_FACTOR).contains(count))
+                && lists.all(|nodes| check_list(nodes).is_ok())
         });
         let is_valid = known && has_moved && is_placed && self.generation <= MAX_ID;
         if nodes.len() != self.replicas.len() || !is_valid || !nodes.contains(&self.preferred_leader) {

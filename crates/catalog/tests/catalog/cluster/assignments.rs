@@ -1,6 +1,6 @@
 //! Partitions whose nodes the operator has chosen.
 
-use lockgate_catalog::change::ClusterChange;
+use lockgate_catalog::change::{ClusterChange, Step};
 use lockgate_catalog::manual::{AssignmentChange, check_nodes, with_assignment};
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::plan::{self, NewTopic};
@@ -78,6 +78,19 @@ fn a_cancellation_returns_to_the_earlier_nodes_from_every_step() {
         assert_eq!((nodes_of(&back), back.preferred_leader), (vec![2, 1, 3], NodeId(2)), "after {steps} steps");
         assert_eq!((&back.manual, back.pinned_until), (&None, None));
     }
+}
+
+#[test]
+fn a_cancellation_restores_the_number_of_replicas() {
+    let mut cluster = Cluster::of(5);
+    cluster.create_on("t", &[&[1, 2, 3]]);
+    change(&mut cluster, AssignAction::Set, 0, &[1, 2, 3]);
+    cluster.step(Step::Recover(2)).unwrap();
+    change(&mut cluster, AssignAction::Set, 0, &[2, 4, 5]);
+    change(&mut cluster, AssignAction::Cancel, 0, &[]);
+    assert_eq!(cluster.plan().under_replicated, 1);
+    cluster.settle();
+    assert_eq!((cluster.first().replicas.len(), replication_factor(&cluster)), (3, 3));
 }
 
 #[test]
