@@ -140,7 +140,7 @@ pub(super) fn describe(
 fn fragile_topics(view: &ClusterView) -> impl Iterator<Item = &String> {
     let has_brokers = view.lasting_brokers().count() >= DEFAULT_REPLICATION_FACTOR as usize;
     view.topics()
-        .filter(move |topic| has_brokers && topic.replication_factor < DEFAULT_REPLICATION_FACTOR)
+        .filter(move |topic| has_brokers && topic.min_replicas() < DEFAULT_REPLICATION_FACTOR)
         .filter(|topic| !topic.is_system() && topic.owner().is_none())
         .map(|topic| &topic.name)
 }

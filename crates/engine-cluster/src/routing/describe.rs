@@ -145,7 +145,7 @@ fn describe_topic(topic: &TopicView, partitions: Vec<proto::PartitionDescription
         created_ms: topic.created.0,
         settings: settings::describe(topic.kind, &topic.config).into_iter().map(setting).collect(),
         partitions,
-        durability: settings::durability_words(&topic.config, topic.replication_factor),
+        durability: settings::durability_words(&topic.config, topic.min_replicas()),
         may_be_stale: false,
     }
 }

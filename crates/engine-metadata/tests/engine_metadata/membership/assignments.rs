@@ -42,3 +42,17 @@ fn an_election_returns_the_leadership_without_the_usual_delay() {
     cluster.advance(2_000);
     assert_eq!(cluster.partition(0).leader_node, 3);
 }
+
+#[test]
+fn a_partition_with_fewer_replicas_than_its_topic_counts_as_fragile() {
+    let mut cluster = founders();
+    let create = proto::CreateTopic { name: TOPIC.into(), partitions: 2, ..Default::default() };
+    let _: proto::CreateTopicOk = cluster.call(0, &create);
+    let durability = |cluster: &mut Cluster| {
+        cluster.call::<_, proto::DescribeTopicOk>(0, &proto::DescribeTopic { name: TOPIC.into() }).durability
+    };
+    let before = durability(&mut cluster);
+    assign(&mut cluster, 0, AssignAction::Set, &[1]);
+    assert_ne!(durability(&mut cluster), before);
+    assert_eq!(cluster.status(0).fragile_topics.len(), 1);
+}
