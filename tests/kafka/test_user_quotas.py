@@ -100,3 +100,15 @@ def test_only_the_limited_user_gets_a_throttle_time(secured, root, rate):
     assert throttle_times(create_user(secured, limited)) == [rate == "producer_byte_rate", rate == "consumer_byte_rate"]
     assert throttle_times(create_user(secured)) == [False, False]
     assert len(secured.read(topic)) == 2
+
+
+def test_a_quota_outlives_the_acls_that_define_its_user(root):
+    user = unique("user")
+    acl = {"resource_type": 2, "resource_name": "t", "resource_pattern_type": 3, "principal": f"User:{user}"}
+    acl |= {"host": "*", "operation": 3, "permission_type": 3}
+    selection = {"resource_type_filter": 1, "resource_name_filter": None, "pattern_type_filter": 1}
+    selection |= {"principal_filter": f"User:{user}", "host_filter": None, "operation": 1, "permission_type": 1}
+    assert alter(root, user, {"producer_byte_rate": 2_000}) == 0
+    assert root.call("CreateAcls", creations=[acl]).results[0].error_code == 0
+    assert len(root.call("DeleteAcls", filters=[selection]).filter_results[0].matching_acls) == 1
+    assert describe(root, EXACT, user) == {user: {"producer_byte_rate": 2_000}}

@@ -75,7 +75,7 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
         let history = topic.amqp.as_ref().and_then(|queue| queue.ttl_history);
         topic.work_groups.values().any(|group| group.is_limited) || history.is_some_and(|one| one.is_last_replaced)
     });
-    let needed = if is_level_1 || of_access & features::LEVEL_1 != 0 {
+    let needed = if is_level_1 || !backup.access.quotas.is_empty() || of_access & features::LEVEL_1 != 0 {
         features::LEVEL_1
     } else if suspends || of_access & QUEUE_MIGRATION != 0 {
         QUEUE_MIGRATION
@@ -99,7 +99,7 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     }
     let name = features::names(needed);
     let what = match needed {
-        features::LEVEL_1 => "work groups or policies",
+        features::LEVEL_1 => "work groups, policies, grants or quotas",
         MIRRORS => "mirrors",
         SHARE_GROUPS => "share groups or access rules",
         REDIS_STREAMS => "caches",

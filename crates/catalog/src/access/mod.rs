@@ -374,7 +374,6 @@ impl Access {
 
     pub(crate) fn remove(&mut self, kind: PrincipalKind, name: &str) {
         self.principals.remove(&(kind, Arc::from(name)));
-        self.quotas.remove(kind, name);
         self.certificate_rules.retain(|_, rule| (rule.kind(), &*rule.principal) != (kind, name));
     }
 }

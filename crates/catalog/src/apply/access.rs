@@ -32,6 +32,7 @@ impl Catalog {
             Command::DeletePrincipal { kind, name, .. } => {
                 find(&access, *kind, name)?;
                 access.remove(*kind, name);
+                access.quotas.remove(*kind, name);
             }
             Command::ChangeGrants { kind, name, grant, revoke, allows_many, .. } => {
                 let mut changed = find(&access, *kind, name)?;
