@@ -88,7 +88,7 @@ pub enum StreamRequest {
     Search {
         matcher: Box<Matcher>,
         offsets: Range<Offset>,
-        max_records: usize,
+        limits: SearchLimits,
     },
     MeasureLag {
         offset: Offset,
@@ -458,4 +458,12 @@ impl From<NodeRequest> for super::Request {
             NodeRequest::Close(body) => body.into(),
         }
     }
+}
+
+/// Where a search request ends before its last offset.
+#[derive(Clone, Copy, Debug)]
+pub struct SearchLimits {
+    pub max_records: usize,
+    /// Keeps it from causing a long debt of a read rate.
+    pub max_scanned_bytes: u64,
 }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use lockgate_catalog::access::Action;
+use lockgate_catalog::access::quota::Quota;
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::{DURABLE_LEASES, KAFKA, MONITORING, TRANSACTIONS};
 use lockgate_catalog::settings::MinAck;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
@@ -9,7 +11,8 @@ use lockgate_engine_base::admission::{
     Admission, Admitted, Source, at_most, check_feature, check_node_limit, check_open, check_writable, find_partition,
     invalid, page, with_records,
 };
-use lockgate_engine_base::api::{PartitionRequest, Start, StreamRequest};
+use lockgate_engine_base::api::{PartitionRequest, SearchLimits, Start, StreamRequest};
+use lockgate_engine_base::config::limits::READ_RATE_PART;
 use lockgate_engine_group::transaction::admission::check_kind;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::check_cursor_name;
@@ -108,7 +111,16 @@ pub fn search(admission: &mut Admission<'_>, body: &proto::Search) -> Result<Adm
     let max_records = if body.max_records == 0 { MAX_MATCHES } else { body.max_records } as usize;
     let matcher = Box::new(Matcher::new(&body.query.clone().unwrap_or_default())?);
     let offsets = Offset(body.offset)..Offset(body.end_offset.unwrap_or(u64::MAX));
-    Ok(stream(partition, StreamRequest::Search { matcher, offsets, max_records }))
+    let view = admission.view;
+    let tenant = view.topic(partition.topic).and_then(|topic| view.access.tenants.get(tenant_of(&topic.name)?));
+    let of_tenant = tenant.and_then(|tenant| tenant.quotas.get(Quota::ReadRate.name()).copied());
+    let own =
+        admission.identity.principal().and_then(|own| view.access.quotas.limit(own.kind, &own.name, Quota::ReadRate));
+    let max_scanned_bytes = own.into_iter().chain(of_tenant).min().map_or(u64::MAX, |rate| rate / READ_RATE_PART);
+    Ok(stream(
+        partition,
+        StreamRequest::Search { matcher, offsets, limits: SearchLimits { max_records, max_scanned_bytes } },
+    ))
 }
 
 pub fn measure_lag(admission: &mut Admission<'_>, body: &proto::MeasureLag) -> Result<Admitted<'static>, Error> {

@@ -140,8 +140,8 @@ impl StreamService {
             StreamRequest::Fetch { offset, max_bytes, max_wait_ms, isolation, .. } => {
                 cx.readers.fetch(origin, (offset, isolation), max_bytes, cx.env.now.mono.plus_ms(max_wait_ms.into()));
             }
-            StreamRequest::Search { matcher, offsets, max_records } => {
-                cx.readers.find_matches(Matching::new(cx.log, origin, matcher, offsets, max_records));
+            StreamRequest::Search { matcher, offsets, limits } => {
+                cx.readers.find_matches(Matching::new(cx.log, origin, matcher, offsets, limits));
             }
             StreamRequest::MeasureLag { offset, may_read } => {
                 cx.readers.measure_lag(LagProbe::new(cx.log, origin, offset, may_read, cx.clock.stamp(cx.env.now)));

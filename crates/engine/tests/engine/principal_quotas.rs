@@ -145,6 +145,18 @@ fn a_read_rate_paces_only_that_keys_subscriptions() {
 }
 
 #[test]
+fn a_search_scans_only_a_part_of_its_keys_read_rate() {
+    let (mut brokers, topic_id, [greedy, modest]) = with_keys(Layout::Standalone);
+    flood(&mut brokers, topic_id, 0, &modest);
+    apply(&mut brokers, &change("greedy", "read_rate", Some(RATE))).unwrap();
+    let client = brokers.connect_as(FIRST, &greedy);
+    let query = Some(proto::SearchQuery { contains: "absent".into(), ..Default::default() });
+    let found: proto::SearchOk =
+        brokers.ask(&client, &proto::Search { topic_id, query, ..Default::default() }).unwrap();
+    assert!((1..RATE / 2).contains(&found.scanned_bytes), "{}", found.scanned_bytes);
+}
+
+#[test]
 fn a_connection_limit_holds_across_brokers_and_spares_other_keys() {
     let (mut brokers, _, [greedy, modest]) = with_keys(Layout::Direct);
     apply(&mut brokers, &change("greedy", "connections", Some(1))).unwrap();

@@ -5,9 +5,8 @@
 
 use std::ops::Range;
 
-use lockgate_catalog::access::quota::Quota;
-use lockgate_engine_base::api::{Origin, ReaderId, Response};
-use lockgate_engine_base::config::limits::{INSPECTED_BYTES, READ_RATE_PART};
+use lockgate_engine_base::api::{Origin, ReaderId, Response, SearchLimits};
+use lockgate_engine_base::config::limits::INSPECTED_BYTES;
 use lockgate_engine_base::runtime::{Env, Outbox};
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::proto::Isolation;
@@ -35,7 +34,7 @@ pub struct Matching {
     matcher: Box<Matcher>,
     /// The offsets that have not been examined.
     remaining: Range<Offset>,
-    max_records: usize,
+    limits: SearchLimits,
     cost: usize,
     batches: Vec<StoredBatch>,
     batch_bytes: usize,
@@ -43,7 +42,7 @@ pub struct Matching {
 }
 
 impl Matching {
-    pub fn new(log: &Log, origin: Origin, matcher: Box<Matcher>, range: Range<Offset>, max_records: usize) -> Self {
+    pub fn new(log: &Log, origin: Origin, matcher: Box<Matcher>, range: Range<Offset>, limits: SearchLimits) -> Self {
         let by_time = log.segments.locate_time(matcher.since_ms()).map_or(log.end(), |position| position.offset);
         let first = range.start.max(log.start());
         let start = if first < log.local_start() { first } else { first.max(by_time.min(log.recent_end())) };
@@ -54,7 +53,7 @@ impl Matching {
             scan,
             matcher,
             remaining: start..range.end.min(log.readable_end(Isolation::Records)),
-            max_records,
+            limits,
             cost: 0,
             batches: Vec::new(),
             batch_bytes: 0,
@@ -72,11 +71,10 @@ impl Matching {
         log: &Log,
     ) -> Next {
         let cost_before = self.cost;
-        let rate = env.view.topic(partition.topic).and_then(|topic| env.quota(&topic.name, Quota::ReadRate));
         while !self.remaining.is_empty()
-            && rate.is_none_or(|rate| self.response.scanned_bytes < rate / READ_RATE_PART)
+            && self.response.scanned_bytes < self.limits.max_scanned_bytes
             && self.cost < REQUEST_BYTES
-            && self.response.offsets.len() < self.max_records
+            && self.response.offsets.len() < self.limits.max_records
         {
             let result = match self.scan.poll_stable(log) {
                 Found::Reading => return Next::Keep,
@@ -131,7 +129,7 @@ impl Matching {
         if stored.is_gap() {
             return Ok(());
         }
-        let wanted = self.max_records - self.response.offsets.len();
+        let wanted = self.limits.max_records - self.response.offsets.len();
         let found =
             self.matcher.search(&stored.batch, start.0.saturating_sub(base)..end.0.saturating_sub(base), wanted);
         let cost = found.as_ref().map_or(SLICE_BYTES, |found| found.cost);
