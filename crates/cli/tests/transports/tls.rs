@@ -193,10 +193,10 @@ fn a_certificate_that_cannot_be_used_keeps_a_broker_from_starting_and_names_the_
     let authority = Authority::new(scratch.path(), "authority");
     let (one, other) = (authority.sign("one", "a"), authority.sign("other", "a"));
     for (cert, key, problem) in [
-        (one.cert.as_str(), "missing.pem", "missing.pem: No such file"),
-        (&one.cert, &other.key, "other.key.pem: the key does not match the certificate in"),
-        (&one.key, &one.key, "one.key.pem: it contains no PEM certificate"),
-        (&one.cert, &one.cert, "one.cert.pem: it contains no PEM private key"),
+        (one.cert.as_str(), "missing.pem", "missing.pem\": No such file"),
+        (&one.cert, &other.key, "other.key.pem\": the key does not match the certificate in"),
+        (&one.key, &one.key, "one.key.pem\": it contains no PEM certificate"),
+        (&one.cert, &one.cert, "one.cert.pem\": it contains no PEM private key"),
     ] {
         let settings = [("LOCKGATE_TLS_CERT_FILE", cert), ("LOCKGATE_TLS_KEY_FILE", key)];
         let (status, log) = crate::support::begin(&scratch, &settings).outcome().err().unwrap();
