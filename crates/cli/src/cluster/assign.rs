@@ -72,7 +72,9 @@ pub(super) async fn elect(args: &Elect, global: &Global) -> Result<(), Failure> 
         MAX_PARTITION_CHANGES => {
             format!("requested {changed} leader changes, the most at once; run it again for the rest")
         }
-        _ => format!("requested leader changes: {changed}; each preferred replica takes over if it is in sync"),
+        _ => format!(
+            "requested leader changes: {changed}; a replica declines while it lags or `lockgate cluster status` reports a fault of its node"
+        ),
     };
     output::confirm(global, text, || json!({ "changed": changed }))
 }

@@ -142,6 +142,7 @@ pub(super) fn status_json(health: &Health) -> Value {
 fn moves_summary(status: &DescribeClusterOk) -> String {
     match (status.moves_in_flight, status.moves_paused) {
         (moves, true) => format!("{moves} in flight, paused; continue with `lockgate cluster moves resume`"),
+        (0, false) if status.unplaceable > 0 => "none in flight; the unplaceable partitions wait for theirs".into(),
         (0, false) if status.is_settled => "none; the cluster is settled".into(),
         (moves, false) => format!("{moves} in flight"),
     }

@@ -441,7 +441,8 @@ impl Groups {
             members.values().any(|one| one.topics.binary_search(&topic.topic_id).is_ok())
         };
         if let Some(topic) = topics.iter().find(is_read) {
-            let message = format!("a member of group {name} reads topic {}; stop it first", topic.topic_id);
+            let message =
+                format!("a member of group {name} still reads the topic (id {}); stop it first", topic.topic_id);
             return Err(Error::new(ErrorKind::GroupNotEmpty, message));
         }
         let group = self.entry(name);

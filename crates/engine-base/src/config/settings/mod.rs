@@ -269,8 +269,8 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         Plain::Bytes { min: 0, max: 64 << 30, multiple_of: 1 },
         "0B",
         limits.cluster.move_throttle: u64,
-        "A rate of at least 64KiB that replaces placement.move_bytes_per_second; Kafka's reassignment tool sets and \
-         removes it. 0: none."
+        "A rate that replaces placement.move_bytes_per_second; Kafka's reassignment tool sets and removes it. A rate \
+         below 64KiB counts as 64KiB, and 0 as none."
     ),
     RuntimeSetting {
         name: "placement.moves",

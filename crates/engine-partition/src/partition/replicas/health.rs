@@ -349,8 +349,8 @@ impl LeaderWatch {
                 .to_owned()
         } else {
             format!(
-                "service resumes once a majority of the replicas is reachable; start the unreachable nodes, or repair \
-                 the network to them: {} (see `lockgate node list`)",
+                "unless an unreachable node still leads them, service resumes once a majority of the replicas is \
+                 reachable; start the unreachable nodes, or repair the network to them: {} (see `lockgate node list`)",
                 unreachable.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             )
         };
