@@ -76,6 +76,16 @@ fn an_address_in_use_is_a_warning() {
 }
 
 #[test]
+fn a_missing_store_directory_is_a_warning() {
+    let scratch = Scratch::new();
+    exits(0, &mut scratch.command(&words("backup key --file backup.key")));
+    let config = "object_store.url = 'file:///absent/store'\nobject_store.key_file = 'backup.key'";
+    fs::write(scratch.file("lockgate.toml"), config).unwrap();
+    let (_, warning) = exits(0, &mut check(&scratch));
+    assert!(warning.contains("/absent/store (object_store.url) is no directory"), "{warning}");
+}
+
+#[test]
 fn the_data_directory_must_fit_the_node() {
     let scratch = Scratch::new();
     let member = cluster(&scratch);

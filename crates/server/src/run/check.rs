@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::ServerError;
 use super::clients::{bind, bind_listener};
 use super::inputs::Inputs;
+use crate::config::store_url::StoreUrl;
 use crate::config::{Backend, Config, Origin, Value};
 use crate::data_dir::{DataDir, Inspection};
 
@@ -58,6 +59,12 @@ pub fn check(config: &Config) -> Result<Checked, ServerError> {
             return Err(error);
         }
         warnings.push(error.to_string());
+    }
+    // The node starts without its store, because a mount may come later.
+    if let Some(StoreUrl::Directory(path)) = &config.object_store.url
+        && !path.is_dir()
+    {
+        warnings.push(format!("{} (object_store.url) is no directory; backups fail until it exists", path.display()));
     }
     if let Some(user) = directory.other_owner {
         warnings.extend(named_files(config).iter().filter_map(|file| unreadable(file, user)));
