@@ -147,7 +147,7 @@ impl Draft {
             name: topic.name.clone(),
             kind: topic.kind,
             partitions: topic.partitions.len() as u32,
-            replication_factor: topic.replication_factor,
+            replication_factor: topic.max_replicas(),
             settings: topic.own_config().own_settings(),
         };
         let creation = plan::create_topic(&self.catalog.view, limits, new, time)?;

@@ -40,7 +40,7 @@ pub(in crate::coordinator) fn topics<'a>(
 fn replication_factor(view: &ClusterView, source: &ClusterView, topic: &TopicView) -> u32 {
     // A source with one or two brokers had no choice.
     let was_limited = topic.replication_factor as usize >= source.lasting_brokers().count();
-    let wanted = topic.replication_factor.max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
+    let wanted = topic.max_replicas().max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
     wanted.min(view.lasting_brokers().count() as u32).max(1)
 }
 
@@ -80,6 +80,9 @@ pub(in crate::coordinator) fn creation(
     let replication_factor = replication_factor(&view, source, topic);
     if replication_factor != topic.replication_factor {
         notes.push(format!("topic {name}: replicas changed from {} to {replication_factor}", topic.replication_factor));
+    }
+    if topic.partitions.iter().any(|partition| partition.manual.is_some()) {
+        notes.push(format!("topic {name}: dropped its replica assignments, so balancing places it"));
     }
     if view.brokers_for(&topic.config).count() < replication_factor as usize
         && let Some(selector) = settings.remove("require")
