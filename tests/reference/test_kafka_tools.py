@@ -89,6 +89,7 @@ def reassignments(session):
     assert producer.flush(PATIENCE) == 0
     plan = session.plan("moved", [2])
     session.run("reassign", f"{plan} --execute --throttle 70000")
+    assert "adding: 2. removing: 1." in session.output("reassign", "--list")[1]
     for action in ["--list", f"{plan} --verify", f"{plan} --execute", f"{plan} --cancel", "--list", f"{plan} --cancel"]:
         session.run("reassign", action)
     until(lambda: session.layout("moved") == [("1", "1")])
