@@ -34,6 +34,8 @@ pub(super) struct ReplayBound {
 struct Growth {
     /// The counter at the last early reclamation. `None`: the files of the previous process count too.
     reclaimed_at: Option<u64>,
+    /// The same for the last one of a quiet journal. The others leave a file of full size, which a restart reads whole.
+    rolled_at: Option<u64>,
     period_start: u64,
 }
 
@@ -58,35 +60,43 @@ impl ReplayBound {
             let growth = &mut self.journals[journal_slot(kind)];
             let written = raft.journals.get(kind).counters().bytes;
             let recent = ends_period.then(|| written - std::mem::replace(&mut growth.period_start, written));
-            if growth.reclaim(env, raft, replicas, kind, recent.filter(|_| !is_first)) {
-                growth.reclaimed_at = Some(written);
-            }
+            growth.reclaim(env, raft, replicas, kind, recent.filter(|_| !is_first));
         }
     }
 }
 
 impl Growth {
-    /// `recent` is what the journal has written in the period that ends now. Returns whether it has started.
-    fn reclaim(self, env: &Env, raft: &mut Raft, replicas: &Replicas, kind: JournalKind, recent: Option<u64>) -> bool {
+    /// `recent` is what the journal has written in the period that ends now.
+    fn reclaim(&mut self, env: &Env, raft: &mut Raft, replicas: &Replicas, kind: JournalKind, recent: Option<u64>) {
         let journal = raft.journals.get(kind);
         let config = &env.node.journal;
-        let backlog =
-            journal.replay_bytes().min(self.reclaimed_at.map_or(u64::MAX, |at| journal.counters().bytes - at));
+        let written = journal.counters().bytes;
+        let unreclaimed = journal.replay_bytes().min(self.reclaimed_at.map_or(u64::MAX, |at| written - at));
+        let since_roll = self.rolled_at.map_or(written.max(journal.replay_bytes()), |at| written - at);
+        let unrolled = journal.needed_bytes().min(since_roll);
         let share = (config.max_bytes / u64::from(env.node.shards)).max(STATE_ENTRY_FILES * config.file_bytes);
         let small_file_bytes = u64::from(config.max_write_bytes) + BLOCK_BYTES as u64;
-        let is_quiet = backlog > small_file_bytes && recent.is_some_and(|bytes| bytes <= backlog / QUIET_DIVISOR);
-        let is_long = backlog > share;
+        let is_quiet = unrolled > small_file_bytes && recent.is_some_and(|bytes| bytes <= unrolled / QUIET_DIVISOR);
+        let is_long = unreclaimed > share;
         let is_blocked = || replicas.may_have_lost_data(raft) || env.is_stopping || env.disks.is_short(env);
         if !(is_quiet || is_long) || journal.needs_reclaim() || is_blocked() {
-            return false;
+            return;
         }
-        let per_partition = if is_quiet { QUIET_BYTES_PER_PARTITION } else { STATE_ENTRY_BYTES_PER_PARTITION };
+        let (backlog, per_partition) = if is_quiet {
+            (unrolled, QUIET_BYTES_PER_PARTITION)
+        } else {
+            (unreclaimed, STATE_ENTRY_BYTES_PER_PARTITION)
+        };
         let flushed = |one: &Partition| per_partition + one.state_bytes() / STATE_ENTRIES_DIVISOR;
         let cost = replicas.partitions.awake().map(flushed).sum::<u64>()
             + replicas.partitions.len() as u64 * CARRIED_BYTES_PER_PARTITION
             + 2 * raft.host.uncommitted_tails_bytes();
         if backlog < cost {
-            return false;
+            return;
+        }
+        self.reclaimed_at = Some(written);
+        if is_quiet {
+            self.rolled_at = Some(written);
         }
         let journal = raft.journals.get_mut(kind);
         // The buffered journal gets no further file once no topic uses it.
@@ -95,6 +105,5 @@ impl Growth {
         } else {
             journal.reclaim_early(share.max(cost));
         }
-        true
     }
 }

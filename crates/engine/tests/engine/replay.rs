@@ -40,6 +40,11 @@ fn replayed_bytes(node: Node, topic: u64, count: usize) -> u64 {
     (0..node.shards.len() as u16).map(|shard| node.recovery_report(shard).journal_bytes).sum()
 }
 
+fn journal_file_sizes(node: &Node) -> Vec<u64> {
+    let journal = node.disk.files(".journal").into_iter().filter(|path| path.contains("/journal/"));
+    journal.map(|path| node.disk.memory.file(&path).unwrap().len() as u64).collect()
+}
+
 #[test]
 fn a_quiet_broker_leaves_nothing_to_replay_or_to_scan() {
     for allocates_on_demand in [true, false] {
@@ -47,9 +52,7 @@ fn a_quiet_broker_leaves_nothing_to_replay_or_to_scan() {
         publish(&mut node, client, topic, 300);
         node.advance(25_000);
         node.shards[0].check_invariants();
-        let journal = node.disk.files(".journal").into_iter().filter(|path| path.contains("/journal/"));
-        let sizes = Vec::from_iter(journal.map(|path| node.disk.memory.file(&path).unwrap().len() as u64));
-        assert_eq!(sizes, [if allocates_on_demand { 132 << 10 } else { FILE_BYTES }]);
+        assert_eq!(journal_file_sizes(&node), [if allocates_on_demand { 132 << 10 } else { FILE_BYTES }]);
         assert_eq!((node.disk.files(".log").len(), node.disk.files(".index").len()), (1, 1));
         let files = node.metrics(0).journals.synced.files;
         node.advance(120_000);
@@ -65,6 +68,22 @@ fn the_shards_share_the_bound_on_the_replay() {
     publish(&mut node, client, topic, 700);
     let bytes = replayed_bytes(node, topic, 700);
     assert!(bytes < 6 * FILE_BYTES, "{bytes}");
+}
+
+#[test]
+fn a_load_that_ends_with_an_early_reclamation_leaves_no_large_file() {
+    let (mut node, client, topic) = started(8, true);
+    let large_files = |node: &Node| journal_file_sizes(node).iter().filter(|bytes| **bytes >= FILE_BYTES).count();
+    let mut most = 0;
+    let has_reclaimed = (0..700).any(|_| {
+        publish(&mut node, client, topic, 1);
+        let files = large_files(&node);
+        most = most.max(files);
+        files < most
+    });
+    assert!(has_reclaimed);
+    node.advance(25_000);
+    assert_eq!(large_files(&node), 0);
 }
 
 #[test]

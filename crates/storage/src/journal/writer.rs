@@ -481,7 +481,12 @@ impl JournalWriter {
         self.files.len()
     }
 
-    /// The size of the files that a restart would read, up to the end of the last write.
+    /// The size of the files that a restart would read.
+    pub fn needed_bytes(&self) -> u64 {
+        self.files.needed_bytes()
+    }
+
+    /// The same, up to the end of the last write.
     pub fn replay_bytes(&self) -> u64 {
         self.files.needed_bytes() - self.file.as_ref().map_or(0, Current::left)
     }
