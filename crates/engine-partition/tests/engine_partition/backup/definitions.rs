@@ -163,3 +163,20 @@ fn a_restored_catalog_equals_its_source_even_above_a_quota() {
         assert_eq!(topic, TopicView { id, version, created, partitions, work_groups, ..TopicView::clone(original) });
     }
 }
+
+#[test]
+fn a_restore_keeps_the_replicas_that_an_assignment_has_added() {
+    let mut brokers = with_store(Layout::Direct);
+    let creation =
+        proto::CreateTopic { name: "orders".into(), partitions: 1, replication_factor: 1, ..Default::default() };
+    let _: proto::CreateTopicOk = brokers.manage(&creation).unwrap();
+    let partitions = vec![proto::ReplicaNodes { partition: 0, nodes: vec![2, 3] }];
+    let assignment = proto::AssignReplicas { topic: "orders".into(), partitions, ..Default::default() };
+    let _: proto::AssignReplicasOk = brokers.manage(&assignment).unwrap();
+    brokers.advance(30_000);
+    let point = brokers.back_up();
+    let mut brokers = brokers.successor(Layout::Direct);
+    let notes = brokers.restore_point(&point).notes;
+    assert!(notes.iter().any(|note| note.contains("dropped its replica assignments")), "{notes:?}");
+    assert_eq!(Vec::from_iter(view(&mut brokers).topics().map(|topic| topic.replication_factor)), [2]);
+}
