@@ -14,7 +14,7 @@ import zipfile
 from pathlib import Path
 
 # The stable ABI that Cargo.toml selects for PyO3.
-TAG = f"cp311-abi3-{sysconfig.get_platform().replace('-', '_')}"
+TAG = f"cp314-abi3-{sysconfig.get_platform().replace('-', '_')}"
 FIELDS = {
     "name": "Name",
     "description": "Summary",
@@ -48,7 +48,7 @@ def main() -> None:
     files[f"{info}/licenses/LICENSE"] = Path("LICENSE").read_bytes()
     files[f"{info}/METADATA"] = metadata(version).encode()
     files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: lockgate\nRoot-Is-Purelib: false\nTag: {TAG}\n".encode()
-    files[f"{info}/RECORD"] = "".join([*map(record, files, files.values()), f"{info}/RECORD,,\n"]).encode()
+    files[f"{info}/RECORD"] = "".join([*map(record, files, files.values(), strict=True), f"{info}/RECORD,,\n"]).encode()
     with zipfile.ZipFile(Path(output, f"lockgate-{version}-{TAG}.whl"), "w") as wheel:
         for name, content in files.items():
             # The default timestamp is fixed, which makes the wheel reproducible.

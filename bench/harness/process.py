@@ -43,7 +43,7 @@ def environment(variables: Mapping[str, str] | None) -> dict[str, str]:
 @contextlib.contextmanager
 def running(
     command: Command, variables: Mapping[str, str] | None = None, **options: Any
-) -> Iterator["subprocess.Popen[str]"]:
+) -> Iterator[subprocess.Popen[str]]:
     """Runs a command in its own process group, without the caller's Lockgate settings."""
     options = {"cwd": ROOT, "stdin": subprocess.DEVNULL, "env": environment(variables), **options}
     with subprocess.Popen([str(part) for part in command], text=True, process_group=0, **options) as process:
@@ -79,7 +79,7 @@ def parse_json(text: str) -> Any:
         return json.loads(text.splitlines()[-1])
 
 
-def wait_until_ready(process: "subprocess.Popen[str]", log: Path, message: str) -> None:
+def wait_until_ready(process: subprocess.Popen[str], log: Path, message: str) -> None:
     deadline = time.monotonic() + START_SECONDS
     while message not in log.read_text():
         if process.poll() is not None or time.monotonic() > deadline:

@@ -147,7 +147,7 @@ def test_a_renewed_token_keeps_its_consumers_and_exchanges_through_a_gateway(tmp
             try:
                 with Peer(expiring):
                     return False
-            except (Closed, ConnectionError):
+            except Closed, ConnectionError:
                 return True
 
         with Peer(expiring) as peer:

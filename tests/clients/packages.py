@@ -31,7 +31,7 @@ def test_python(single, start, tmp_path, monkeypatch, source):
         run(tmp_path, "venv/bin/pip", "install", f"git+file://{ROOT}#subdirectory=clients/python")
     else:
         run(tmp_path, "venv/bin/pip", "wheel", ROOT / "clients/python")
-        (wheel,) = tmp_path.glob("lockgate-*-cp311-abi3-*.whl")
+        (wheel,) = tmp_path.glob("lockgate-*-cp314-abi3-*.whl")
         run(tmp_path, "venv/bin/pip", "install", "--no-index", wheel)
     assert {"py.typed", "_native.pyi", "celery.py"} <= {file.name for file in tmp_path.glob("venv/lib/*/*/lockgate/*")}
     (file := tmp_path / "worker.py").write_text(manual.examples("docs/clients/python.md", "python")[0])

@@ -16,9 +16,9 @@ PROTOCOLS = {f"__{prefix}{name}__" for prefix in ("", "a") for name in ("enter",
 
 
 def alternatives(hint: Any) -> list[str]:
-    """The members of a union, spelled the same in every Python version and without private module names."""
+    """The members of a union, sorted and without private module names."""
     origin, arguments = get_origin(hint), get_args(hint)
-    if origin in (typing.Union, types.UnionType):
+    if origin is typing.Union:
         return sorted(name for argument in arguments for name in alternatives(argument))
     if origin is typing.Literal:
         return sorted(map(repr, arguments))
@@ -50,7 +50,7 @@ def describe_function(path: str, function: Callable[..., object]) -> Iterator[st
     result = typing.get_type_hints(function).get("return")
     if hasattr(function, "__wrapped__"):
         # `blocking` and `awaitable` turn a `Request[T]` into a `T`.
-        result = get_args(get_args(result)[-1])[-1]
+        (result,) = get_args(result)
     is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
     yield f"{path}() -> {'async ' * is_async}{spell(result)}"
     yield f"closed {path}()"

@@ -44,7 +44,7 @@ class Span(NamedTuple):
     start: float
     end: float
 
-    def overlaps(self, other: "Span") -> bool:
+    def overlaps(self, other: Span) -> bool:
         return self.start < other.end and other.start < self.end
 
 

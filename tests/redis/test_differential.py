@@ -216,7 +216,7 @@ class Episode:
             # The deliveries of one message to several patterns have no order.
             return b"*", [*replies, *(one[1][-1] for one in messages), *sorted(messages, key=repr)]
 
-        ours, theirs = map(received, subscriber.sides, self.both.exchange(commands))
+        ours, theirs = map(received, subscriber.sides, self.both.exchange(commands), strict=True)
         if ours != theirs:
             self.both.differ(list(map(to_bytes, commands[len(commands) // 2])), ours, theirs)
 

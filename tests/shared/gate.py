@@ -37,7 +37,7 @@ def matches(entry: str, item: pytest.Item) -> bool:
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(
     session: pytest.Session, config: pytest.Config, items: list[pytest.Item]
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     # This runs last, so that an entry whose tests have left the short pass matches nothing.
     yield
     if not config.getoption("--gate") or session.testsfailed:

@@ -78,7 +78,7 @@ class Migration:
     options: tuple[object, ...] = ()
     password: str = ""
 
-    def with_grants(self, *grants: str) -> "Migration":
+    def with_grants(self, *grants: str) -> Migration:
         """The same migration with a new key that has only these grants."""
         command = [BINARY, "--server", self.server, "--api-key", self.key, "key", "create", uuid.uuid4().hex]
         command += [f"--grant={grant}" for grant in grants]

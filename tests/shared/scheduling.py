@@ -36,7 +36,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(nextitem: pytest.Item | None) -> Generator[None, None, None]:
+def pytest_runtest_teardown(nextitem: pytest.Item | None) -> Generator[None]:
     try:
         return (yield)
     finally:

@@ -27,7 +27,7 @@ class LeadIn:
 
 @dataclass(frozen=True)
 class Generator:
-    process: "subprocess.Popen[str]"
+    process: subprocess.Popen[str]
 
     def run(
         self,

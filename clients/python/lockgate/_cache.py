@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Any
 
-from ._calls import Request, T, awaitable, blocking, call, call_async
+from ._calls import Request, awaitable, blocking, call, call_async
 from ._native import Handle
 from ._options import Data, Duration, encode, seconds
 from ._results import CacheChange, CacheEntry
@@ -43,7 +43,7 @@ class BaseCache:
     def __init__(self, session: Session, topic: str) -> None:
         self._session, self.topic = session, topic
 
-    def _request(self, action: str, convert: Callable[[Any], T], **arguments: object) -> Request[T]:
+    def _request[T](self, action: str, convert: Callable[[Any], T], **arguments: object) -> Request[T]:
         return self._session._handle(), f"cache.{action}", encode(topic=self.topic, **arguments), convert
 
 

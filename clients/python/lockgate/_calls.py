@@ -13,15 +13,13 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from ._errors import from_native
 from ._native import Calls, Handle
 
-P = ParamSpec("P")
-T = TypeVar("T")
 # The target, the operation, its arguments and the conversion of its result.
-Request = tuple[Handle, str, object, Callable[[Any], T]]
+type Request[T] = tuple[Handle, str, object, Callable[[Any], T]]
 
 # A signal that the kernel delivers to another thread does not interrupt the main thread's read.
 SIGNAL_CHECK_SECONDS = 0.5
@@ -177,7 +175,7 @@ async def call_async(target: Handle, operation: str, arguments: object = None) -
     return unwrap(outcome)
 
 
-def blocking(request: Callable[P, Request[T]]) -> Callable[P, T]:
+def blocking[**P, T](request: Callable[P, Request[T]]) -> Callable[P, T]:
     """Makes a blocking method of a function that describes a request."""
 
     @functools.wraps(request)
@@ -188,7 +186,7 @@ def blocking(request: Callable[P, Request[T]]) -> Callable[P, T]:
     return method
 
 
-def awaitable(request: Callable[P, Request[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def awaitable[**P, T](request: Callable[P, Request[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Makes a coroutine method of a function that describes a request."""
 
     @functools.wraps(request)

@@ -1,7 +1,7 @@
 """The blocking and the asyncio client."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Self, TypeVar, Unpack
+from typing import Self, Unpack
 
 from . import _admin
 from ._cache import AsyncCache, Cache
@@ -13,8 +13,6 @@ from ._reader import AsyncReader, OnEvent, Reader
 from ._results import Receipt, WorkerReport
 from ._session import Session
 from ._worker import AsyncWorker, Worker
-
-T = TypeVar("T")
 
 
 class Delivery:
@@ -50,7 +48,7 @@ def publish(self: Session, topic: str, value: Data | None, **options: Unpack[Pub
     return self._handle(), "publish", encode(topic=topic, value=value, **options), lambda fields: Receipt(*fields)
 
 
-def _send(
+def _send[T](
     self: Session, topic: str, value: Data | None, options: PublishOptions, delivery: Callable[[Sent], T]
 ) -> Request[T]:
     destination = Destination(self._handle(), topic, self._timeout)

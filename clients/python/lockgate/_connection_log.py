@@ -16,7 +16,7 @@ _is_exiting = False
 def log_connections(client: Handle) -> None:
     """Starts a thread that ends with the client, and keeps neither it nor the process alive."""
     events = call(client, "connection_events")
-    # From Python 3.12, an exit handler cannot start a thread, but it may still create a client.
+    # A finalizer cannot start a thread at interpreter shutdown, but it may still create a client.
     with contextlib.suppress(RuntimeError):
         threading.Thread(target=_follow, args=[events], name="lockgate-events", daemon=True).start()
 

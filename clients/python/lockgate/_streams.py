@@ -1,14 +1,12 @@
 """The iterator and context manager protocols of readers, workers and watchers."""
 
 from abc import ABC, abstractmethod
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from ._options import Duration
 
-T = TypeVar("T")
 
-
-class Stream(ABC, Generic[T]):
+class Stream[T](ABC):
     @abstractmethod
     def receive(self, timeout: Duration | None = None) -> T | None:
         """Returns the next item, or None at the end. Raises TimeoutError after `timeout`, and loses nothing."""
@@ -32,7 +30,7 @@ class Stream(ABC, Generic[T]):
         self.close()
 
 
-class AsyncStream(ABC, Generic[T]):
+class AsyncStream[T](ABC):
     @abstractmethod
     async def receive(self) -> T | None:
         """Returns the next item, or None at the end. A cancellation loses nothing."""

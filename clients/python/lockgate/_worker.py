@@ -24,7 +24,7 @@ DEFAULT_GRACE_SECONDS = 25
 HEALTH_CHECK_SECONDS = 2
 log = logging.getLogger("lockgate")
 # The workers that are inside `run`.
-_running: set["BaseWorker"] = set()
+_running: set[BaseWorker] = set()
 
 
 class BaseWorker:

@@ -63,7 +63,7 @@ def _delay(message: dict[str, Any]) -> timedelta | None:
     """The broker holds a task until its ETA, so that it occupies no worker. The worker checks the ETA again."""
     try:
         delay = datetime.fromisoformat(message["headers"]["eta"]) - datetime.now(UTC)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     return min(delay, MAX_DELAY) if delay > timedelta() else None
 
@@ -72,7 +72,7 @@ def _priority(message: dict[str, Any]) -> int | None:
     """Kombu sets 0 by default, which needs no header."""
     try:
         return min(max(int(message["properties"]["priority"]), 0), MAX_PRIORITY) or None
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 
@@ -90,7 +90,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # The broker requeues unacknowledged messages.
     do_restore = False
 
-    def __init__(self, connection: "Transport", **options: Any) -> None:
+    def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
         self.transport, self.lockgate = connection, connection.lockgate
         # By consumer tag, in the order in which they are served.

@@ -39,7 +39,7 @@ class Client:
         until(self.is_healthy, "a healthy cluster")
 
     @contextmanager
-    def load(self, replicas: int = 3, value_bytes: int = 100) -> Iterator["Load"]:
+    def load(self, replicas: int = 3, value_bytes: int = 100) -> Iterator[Load]:
         """Produces to a new topic during the block, and then checks that it holds exactly the confirmed records."""
         engine = self.engine
         topic = f"load-{uuid.uuid4().hex[:8]}"

@@ -49,7 +49,7 @@ class Stored(NamedTuple):
     timestamp: tuple[int, int]
 
     @classmethod
-    def of(cls, one: Message) -> "Stored":
+    def of(cls, one: Message) -> Stored:
         return cls(one.partition(), one.offset(), one.key(), one.value(), one.headers(), one.timestamp())
 
 

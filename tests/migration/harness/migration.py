@@ -125,7 +125,7 @@ class Migration(contextlib.ExitStack):
 
         def has_arrived(topic: str) -> bool:
             ends = self.target.ends(topic)
-            return len(ends) == len(goals[topic]) and all(map(int.__ge__, ends, goals[topic]))
+            return len(ends) == len(goals[topic]) and all(map(int.__ge__, ends, goals[topic], strict=True))
 
         copier.until(lambda: all(map(has_arrived, topics)))
 

@@ -58,7 +58,7 @@ def in_hours(reply, label=None):
     if isinstance(value, list):
         is_pending_entry = markers(reply) == b"*$$::"
         labels = [None, None, b"idle", None] if is_pending_entry else [None, *(one[1] for one in value)]
-        return marker, list(map(in_hours, value, labels))
+        return marker, list(map(in_hours, value, labels, strict=False))
     if label in (b"radix-tree-keys", b"radix-tree-nodes"):
         return marker, None
     if marker == b":" and value > 10**12:

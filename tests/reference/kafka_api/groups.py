@@ -114,7 +114,7 @@ class Member:
         if self.p.version("JoinGroup") >= 4:
             self.start_join(f"id-of-{self.name}")()
 
-    def sync(self, label: str, members: list["Member"], **changes: Any) -> None:
+    def sync(self, label: str, members: list[Member], **changes: Any) -> None:
         assignments = [{"member_id": one.ids["member_id"], "assignment": one.name.encode()} for one in members]
         fields = {"generation_id": self.generation, "protocol_type": "consumer", "protocol_name": "range"}
         self.p.call("SyncGroup", label, self.wire, assignments=assignments, **self.ids | fields | changes)

@@ -3,9 +3,6 @@
 import dataclasses
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
-from typing import TypeVar
-
-Side = TypeVar("Side")
 
 
 def fields(path: str, value: object) -> Iterator[tuple[str, object]]:
@@ -29,7 +26,7 @@ def observe(steps: Iterable[tuple[str, object]]) -> dict[str, object]:
     return observed
 
 
-def assert_same(
+def assert_same[Side](
     scenario: Callable[[Side], Iterable[tuple[str, object]]],
     lockgate: Side,
     reference: Side,
