@@ -83,7 +83,7 @@ class Outbox:
             self._collect(is_final=True)
 
     def _register_finalizer(self) -> None:
-        """A forked `multiprocessing` child runs that module's finalizers, but no `atexit` handlers."""
+        """A forked `multiprocessing` child runs that module's finalizers, but no inherited `atexit` handlers."""
         util = sys.modules.get("multiprocessing.util")
         if not self._has_finalizer and util and sys.modules["multiprocessing"].parent_process():
             self._has_finalizer = True
