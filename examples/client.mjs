@@ -4,7 +4,7 @@
 //     lockgate topic create orders
 //     node examples/client.mjs ws://127.0.0.1:7400 orders "10 apples"
 //
-// Node 22 or later; Node 20 needs --experimental-websocket. A page's origin must be in the broker's `websocket.origins`.
+// It needs Node.js 26 or later. A page's origin must be in the broker's `websocket.origins`.
 // Any broker of a cluster will do: the client follows redirects to the partition's leader. It does not authenticate.
 // See docs/reference/protocol.md and crates/wire/proto/lockgate.proto.
 

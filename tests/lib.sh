@@ -19,7 +19,7 @@ require_binary() {
 
 # Sets `installers` to a virtual environment with pip and uv.
 require_installers() {
-    local uv=0.13.15
+    local uv=0.14.1
     installers=$cache/uv-$uv
     (
         flock --wait "$(bound 600)" 9
@@ -51,9 +51,20 @@ require_venv() {
     ) 9>"$venv.lock"
 }
 
+# Fails unless the first number that a command prints is at least MINIMUM. Debian's toolchains are too old to install.
+# Usage: require_version NAME MINIMUM COMMAND...
+require_version() {
+    local found=
+    [[ ! $("${@:3}" 2>/dev/null) =~ [0-9]+(\.[0-9]+)* ]] || found=${BASH_REMATCH[0]}
+    printf '%s\n' "$2" "$found" | sort --check=quiet --version-sort && return
+    echo "$1 $2 or later must be on PATH; found ${found:-none}" >&2
+    return 1
+}
+
 # Installs the packages of a directory's package-lock.json.
 require_node_modules() {
-    require_programs node:nodejs npm:npm flock:util-linux
+    require_version Node.js 26 node --version
+    require_programs flock:util-linux
     (
         cd "$1" || exit
         exec 9<.

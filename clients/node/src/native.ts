@@ -122,12 +122,12 @@ async function wait(id: number, signal?: AbortSignal, observer?: Observer): Prom
   };
   signal?.addEventListener("abort", abort);
   keepAlive.ref();
-  const outcome = await new Promise<Outcome | null>((resolve) => {
-    pending.set(id, (outcome) => {
-      observer?.onOutcome(outcome);
-      resolve(outcome);
-    });
+  const { promise, resolve } = Promise.withResolvers<Outcome | null>();
+  pending.set(id, (outcome) => {
+    observer?.onOutcome(outcome);
+    resolve(outcome);
   });
+  const outcome = await promise;
   signal?.removeEventListener("abort", abort);
   if (!outcome) throw signal?.reason;
   return outcome;

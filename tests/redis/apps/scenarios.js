@@ -9,12 +9,6 @@ const ioredis = async () => new (await import("ioredis")).Redis(url).on("error",
 const nodeRedis = async () => (await import("redis")).createClient({ url }).on("error", assert.fail).connect();
 const rejection = (promise) => promise.then(assert.fail, (error) => error.constructor.name);
 
-async function collect(iterator) {
-  const items = [];
-  for await (const item of iterator) items.push(item);
-  return items;
-}
-
 const scenarios = {
   async keyv() {
     const [{ Keyv }, { default: KeyvRedis }] = await Promise.all([import("keyv"), import("@keyv/redis")]);
@@ -27,7 +21,7 @@ const scenarios = {
     report(await cache.delete("k"), await cache.delete("k"), await cache.get("k"));
     report(await cache.setMany(KEYS.map((key) => ({ key, value: key }))), await cache.getMany([...KEYS, "missing"]));
     report(await cache.deleteMany(KEYS.slice(0, 5)), await cache.hasMany(KEYS));
-    report((await collect(cache.iterator())).sort());
+    report((await Array.fromAsync(cache.iterator())).sort());
     report(await cache.clear(), await cache.getMany(KEYS));
     await cache.disconnect();
   },
@@ -71,7 +65,7 @@ const scenarios = {
     report(digest, await client.evalSha(digest, { keys: ["k"], arguments: ["a"] }));
     report(await Promise.all(KEYS.map((key) => client.incr(key))));
     report(await KEYS.reduce((multi, key) => multi.incr(key), client.multi()).exec(), await client.mGet(KEYS));
-    report((await collect(client.scanIterator())).flat().sort(), (await client.keys("item-*")).sort());
+    report((await Array.fromAsync(client.scanIterator())).flat().sort(), (await client.keys("item-*")).sort());
     report(await client.flushDb(), await client.dbSize());
     await Promise.all([client.close(), other.close()]);
   },

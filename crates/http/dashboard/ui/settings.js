@@ -42,7 +42,8 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
           await save({ [name]: values.value.trim() }, seen);
         } catch (error) {
           if (!(error instanceof ApiError && error.status === 412)) throw error;
-          throw new Error("the settings changed after you opened this form; cancel, review them and edit again");
+          const message = "the settings changed after you opened this form; cancel, review them and edit again";
+          throw new Error(message, { cause: error });
         } finally {
           await refresh();
         }
