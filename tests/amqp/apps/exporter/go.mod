@@ -1,6 +1,6 @@
 module lockgate/amqp-exporter
 
-go 1.26.0
+go 1.27
 
 tool github.com/kbudde/rabbitmq_exporter
 

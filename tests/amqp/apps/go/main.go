@@ -43,7 +43,7 @@ func main() {
 	// Go distinguishes the field types that other clients merge.
 	headers := amqp.Table{"i8": int8(-1), "i16": int16(2), "i32": int32(3), "i64": int64(4), "f32": float32(0.5), "bytes": []byte{0}}
 	var confirms []*amqp.DeferredConfirmation
-	for n := 0; n < messages; n++ {
+	for n := range messages {
 		message := amqp.Publishing{Body: []byte(strconv.Itoa(n)), Headers: headers, DeliveryMode: amqp.Persistent}
 		confirms = append(confirms, must(publisher.PublishWithDeferredConfirmWithContext(ctx, name, "key", true, false, message)))
 	}
@@ -57,7 +57,7 @@ func main() {
 	check(consumer.Qos(10, 0, false))
 	cancels := consumer.NotifyCancel(make(chan string, 1))
 	deliveries := must(consumer.Consume(name, "worker", false, false, false, false, nil))
-	for n := 0; n < messages; n++ {
+	for n := range messages {
 		delivery := <-deliveries
 		equal(string(delivery.Body), strconv.Itoa(n))
 		for header, value := range headers {

@@ -1,3 +1,3 @@
 module lockgate/matrix-clients
 
-go 1.26.0
+go 1.27

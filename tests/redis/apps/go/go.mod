@@ -1,6 +1,6 @@
 module lockgate/redis-client
 
-go 1.26.0
+go 1.27
 
 require github.com/redis/rueidis v1.0.80
 
