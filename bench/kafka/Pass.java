@@ -93,7 +93,7 @@ final class Pass implements AutoCloseable {
             isInTransaction = true;
             transactionStartNanos = System.nanoTime();
         }
-        producer.send(new ProducerRecord<>(topic, partition, due, value), (metadata, error) -> {
+        producer.send(new ProducerRecord<>(topic, partition, due, value), (_, error) -> {
             if (error != null) {
                 latencies.fail(error);
             } else if (workload.rate() == 0) {

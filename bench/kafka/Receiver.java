@@ -30,7 +30,7 @@ final class Receiver implements AutoCloseable {
             while (true) {
                 consumer.poll(timeout).forEach(record -> latencies.complete(record.key()));
             }
-        } catch (WakeupException closed) {
+        } catch (WakeupException _) {
             // The pass is over.
         } catch (RuntimeException error) {
             latencies.fail(error);

@@ -9,7 +9,7 @@ build_java_program() {
     mkdir "$1"
     ln -s "$2" "$1/jars"
     # The jars refer to files and annotations that they do not ship.
-    javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -proc:none -cp "$2/*" -d "$1/classes" \
+    compile_java all,-path,-classfile "$2/*" "$1/classes" \
         tests/operations/programs/Events.java $sources/Flow.java "$sources/$3.java"
 }
 
@@ -20,7 +20,7 @@ require_matrix_programs() (
     for suite in amqp kafka redis redis/apps; do
         require_node_modules tests/$suite
     done
-    for version in 3.9.0 "$KAFKA_VERSION"; do
+    for version in "$KAFKA_3_VERSION" "$KAFKA_VERSION"; do
         KAFKA_HOME='' require_kafka "$version"
         build_java_program "$directory/java-${version%%.*}" "$LOCKGATE_KAFKA_JARS" WithKafka
     done
@@ -31,9 +31,7 @@ require_matrix_programs() (
     require_jars redisson tests/matrix/programs/java/pom.xml redis
     build_java_program "$directory/redisson" "$jars" WithRedisson
 
-    # From 1.21 on, Go downloads the toolchain that go.mod requires. Debian 12 has 1.19.
-    [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]] || require_conda go 'go>=1.21'
-    require_programs go:golang-go
+    require_version Go 1.27 go version
     cd tests/matrix/programs/go || exit
     export CGO_ENABLED=0
     go vet .

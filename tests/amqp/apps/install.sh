@@ -6,7 +6,6 @@ source tests/shared/reference/install.sh
 # Fills a directory with what test_applications.py expects. The subshell preserves the caller's `venv`.
 require_amqp_applications() (
     local directory=$1 sources=tests/amqp/apps
-    require_programs javac:default-jdk-headless
     require_venv amqp-celery $sources/requirements.txt
     require_jars spring $sources/spring/pom.xml amqp
     mkdir -p "$directory"
@@ -15,12 +14,9 @@ require_amqp_applications() (
     ln -sfn "${venv:?}" "$directory/venv"
     ln -sfn "${jars:?}" "$directory/spring-jars"
     # Spring's classes refer to annotations that its jars do not ship.
-    javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -proc:none -cp "$jars/*" \
-        -d "$directory/spring-classes" $sources/spring/Tour.java
+    compile_java all,-path,-classfile "$jars/*" "$directory/spring-classes" $sources/spring/Tour.java
 
-    # From 1.21 on, Go downloads the toolchain that go.mod requires. Debian 12 has 1.19.
-    [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]] || require_conda go 'go>=1.21'
-    require_programs go:golang-go
+    require_version Go 1.27 go version
     cd $sources/go || exit
     export CGO_ENABLED=0
     go vet .

@@ -5,18 +5,16 @@ source tests/shared/reference/install.sh
 
 # Links the jars of each tested Kafka version into a directory, and compiles the Java client against them.
 build_java_client() {
-    local version versions=("$KAFKA_VERSION" 3.9.0)
+    local version versions=("$KAFKA_VERSION" "$KAFKA_3_VERSION")
     [[ -z ${KAFKA_HOME:-} ]] || versions=(home)
     rm -f "$1"/java-*
     for version in "${versions[@]}"; do
         require_kafka "$version"
         ln -s "$LOCKGATE_KAFKA_JARS" "$1/java-$version"
     done
-    javac -Xlint:all,-path -Werror -proc:none -cp "$1/java-${versions[0]}/*" -d "$1/classes" \
-        tests/kafka/apps/programs/Sharer.java
+    compile_java all,-path "$1/java-${versions[0]}/*" "$1/classes" tests/kafka/apps/programs/Sharer.java
     # The oldest version is the last. Some of its jars name files in their manifests that Maven does not ship.
-    javac -Xlint:all,-path -Werror -proc:none -cp "$LOCKGATE_KAFKA_JARS/*" -d "$1/classes" \
-        tests/kafka/apps/programs/Client.java
+    compile_java all,-path "$LOCKGATE_KAFKA_JARS/*" "$1/classes" tests/kafka/apps/programs/Client.java
 }
 
 # Links the jars of a framework into a directory, and compiles its program. Usage: build_java_job DIRECTORY NAME
@@ -25,14 +23,12 @@ build_java_job() {
     require_jars "$2" "$sources/pom.xml" "$KAFKA_VERSION"
     ln -sfn "$jars" "$1/$2-jars"
     # Flink's classes refer to annotations that its jars do not ship.
-    javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$jars/*" -d "$1/$2-classes" "$sources"/*.java
+    compile_java all,-path,-classfile "$jars/*" "$1/$2-classes" "$sources"/*.java
 }
 
 # Usage: build_go_program OUTPUT PACKAGE
 build_go_program() (
-    # From 1.21 on, Go downloads the toolchain that go.mod requires. Debian 12 has 1.19.
-    [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]] || require_conda go 'go>=1.21'
-    require_programs go:golang-go
+    require_version Go 1.27 go version
     cd tests/kafka/apps/programs || exit
     export CGO_ENABLED=0
     go vet "$2"

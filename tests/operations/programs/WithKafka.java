@@ -77,7 +77,7 @@ public final class WithKafka {
                 error.printStackTrace();
                 // After a fatal error, this throws too.
                 producer.abortTransaction();
-                records.partitions().forEach(part -> consumer.seek(part, records.records(part).get(0).offset()));
+                records.partitions().forEach(part -> consumer.seek(part, records.records(part).getFirst().offset()));
             }
         }
     }

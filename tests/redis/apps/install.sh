@@ -7,7 +7,7 @@ source tests/shared/reference/install.sh
 require_redis_applications() (
     local directory=$1 sources=tests/redis/apps
     require_node_modules $sources
-    require_programs sidekiq:ruby-sidekiq javac:default-jdk-headless
+    require_programs sidekiq:ruby-sidekiq
     # These packages have no program of their own.
     php $sources/messenger.php --check >/dev/null 2>&1 ||
         require_programs symfony-messenger:php-cli,php-redis,php-symfony-redis-messenger,php-symfony-event-dispatcher
@@ -17,12 +17,9 @@ require_redis_applications() (
     flock --wait "$(bound 600)" 9
     ln -sfn "${jars:?}" "$directory/spring-jars"
     # Spring's classes refer to annotations that its jars do not ship.
-    javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -proc:none -cp "$jars/*" \
-        -d "$directory/spring-classes" $sources/spring/Sessions.java
+    compile_java all,-path,-classfile "$jars/*" "$directory/spring-classes" $sources/spring/Sessions.java
 
-    # From 1.21 on, Go downloads the toolchain that go.mod requires. Debian 12 has 1.19.
-    [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]] || require_conda go 'go>=1.21'
-    require_programs go:golang-go
+    require_version Go 1.27 go version
     cd $sources/go || exit
     CGO_ENABLED=0 go build -buildvcs=false -o "$directory/rueidis" .
     CGO_ENABLED=0 go build -C ../exporter -buildvcs=false -o "$directory/" tool

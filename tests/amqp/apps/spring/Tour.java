@@ -97,7 +97,7 @@ public final class Tour {
         }
         template.convertAndSend(name, "poison");
         var dead = template.receive(name + ".dlq", TIMEOUT_MS);
-        equal(dead.getMessageProperties().getXDeathHeader().get(0).get("count"), 1L);
+        equal(dead.getMessageProperties().getXDeathHeader().getFirst().get("count"), 1L);
         container.stop();
     }
 

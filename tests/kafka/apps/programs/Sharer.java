@@ -43,7 +43,7 @@ public final class Sharer {
                     consumer.acknowledge(record, action);
                     renews |= action == AcknowledgeType.RENEW;
                     var position = new Position(record.topic(), record.partition(), record.offset());
-                    unconfirmed.computeIfAbsent(position, key -> new ArrayDeque<>())
+                    unconfirmed.computeIfAbsent(position, _ -> new ArrayDeque<>())
                             .add(words[0] + " " + record.deliveryCount().get() + " " + action.name());
                 }
                 // In commitSync, the 4.3 client stalls for good unless the last broker to respond has had a renewal.

@@ -21,7 +21,7 @@ public final class WithLettuce {
         return switch (flow.variant()) {
             case "sentinel" -> RedisClient.create(THREADS, sentinels).connect().sync();
             case "cluster" -> RedisClusterClient.create(THREADS, seeds).connect().sync();
-            default -> RedisClient.create(THREADS, seeds.get(0)).connect().sync();
+            default -> RedisClient.create(THREADS, seeds.getFirst()).connect().sync();
         };
     }
 

@@ -43,7 +43,7 @@ public class Count {
                 .setDeserializer(new Ones())
                 .build();
         KafkaRecordSerializationSchema<Tuple2<String, Long>> serializer =
-                (count, context, time) -> new ProducerRecord<>(output, bytes(count.f0), bytes(count.f1));
+                (count, _, _) -> new ProducerRecord<>(output, bytes(count.f0), bytes(count.f1));
         var sink = KafkaSink.<Tuple2<String, Long>>builder()
                 .setBootstrapServers(address)
                 .setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)

@@ -30,7 +30,7 @@ public class Count {
                 .mapValues(count -> count.toString())
                 .to(arguments[2]);
         var streams = new KafkaStreams(builder.build(), config);
-        streams.setUncaughtExceptionHandler(error -> StreamThreadExceptionResponse.REPLACE_THREAD);
+        streams.setUncaughtExceptionHandler(_ -> StreamThreadExceptionResponse.REPLACE_THREAD);
         streams.start();
     }
 }
