@@ -2,7 +2,7 @@
 #
 #   docker build -f deploy/Dockerfile --build-arg LOCKGATE_BUILD_ID="$(git rev-parse --short=8 HEAD)" -t lockgate:0.7.0 .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The build context has no Git directory. Without this argument, the build id is "unknown".

@@ -7,8 +7,6 @@ use std::alloc::System;
 use std::ops::Range;
 use std::sync::Arc;
 
-use allocator_api2::vec::Vec;
-
 use super::collection::Collection;
 use super::paged::Paged;
 
@@ -25,7 +23,7 @@ pub(super) enum ItemBytes {
 /// A third variant of [`ItemBytes`] would enlarge every item.
 #[derive(Clone)]
 pub(super) enum Indirect {
-    Exact(allocator_api2::boxed::Box<[u8], System>),
+    Exact(Box<[u8], System>),
     /// With its key.
     Structured(Box<(Box<[u8]>, Structure)>),
 }

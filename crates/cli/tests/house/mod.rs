@@ -74,7 +74,7 @@ const PURE: &[(&str, &[&str])] = &[
     ),
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "indexmap", "raft", "rustc-hash", "slog"]),
-    ("cache", &["allocator-api2", "bytes"]),
+    ("cache", &["bytes"]),
     ("catalog", &["bytes", "prost", "regex-automata", "sha2", "subtle"]),
     (
         "engine",
