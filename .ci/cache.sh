@@ -25,8 +25,7 @@ save_dependencies() {
     [[ ! -f $archive ]] || return 0
     mkdir -p "$DEPENDENCY_CACHE"
     partial=$(mktemp -p "$DEPENDENCY_CACHE")
-    if (cd "$(target_directory)/debug" &&
-        tar -cf "$partial" --format=posix --exclude='*lockgate*' .fingerprint build deps/*.{d,rlib,rmeta,so}); then
+    if tar -cf "$partial" -C "$(target_directory)/debug" --format=posix --exclude='build/lockgate*' build; then
         rm -f "$DEPENDENCY_CACHE"/*.tar
         mv "$partial" "$archive"
     else
