@@ -12,7 +12,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// Lets happen what the bytes say.
 pub(crate) fn apply(disk: &MemoryDisk, bytes: &[u8]) {
-    for step in bytes.chunks_exact(STEP_BYTES).take(STEPS_MAX) {
+    for step in bytes.as_chunks::<STEP_BYTES>().0.iter().take(STEPS_MAX) {
         let paths = disk.paths();
         if paths.is_empty() {
             return;

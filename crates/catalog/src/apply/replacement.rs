@@ -184,7 +184,7 @@ fn replace(assignment: &mut Assignment, lost: ReplicaId, id: ReplicaId) {
     let is_leaving = assignment.leaving() == Some(lost);
     assignment.movement.iter_mut().filter(|_| is_leaving).for_each(|movement| movement.removing = Some(id.0));
     assignment.replicas.iter_mut().filter(|placed| placed.replica == lost).for_each(|placed| placed.replica = id);
-    assignment.joining = Some(id).filter(|_| !is_leaving).or(assignment.joining.filter(|joining| *joining != lost));
+    assignment.joining = (!is_leaving).then_some(id).or(assignment.joining.filter(|joining| *joining != lost));
     assignment.generation = Generation(assignment.generation.0 + 1);
 }
 

@@ -20,7 +20,7 @@ struct Held {
 impl Held {
     fn try_add(&mut self, added: u64, limit: u64) -> bool {
         let add = |used: u64| Some(used + added).filter(|total| *total <= limit);
-        let is_added = self.registry.used[self.pool].fetch_update(Relaxed, Relaxed, add).is_ok();
+        let is_added = self.registry.used[self.pool].try_update(Relaxed, Relaxed, add).is_ok();
         self.bytes += if is_added { added } else { 0 };
         is_added
     }

@@ -225,7 +225,7 @@ impl Transactions {
                 outbox.respond(origin, response);
             }
         }
-        Some((self.trail.events.take().unwrap_or_default(), std::mem::take(&mut self.messages))).filter(|_| !is_stale)
+        (!is_stale).then_some((self.trail.events.take().unwrap_or_default(), std::mem::take(&mut self.messages)))
     }
 
     pub(super) fn step_down(mut self, outbox: &mut Outbox, unknown: &Error, error: &Error) {

@@ -88,7 +88,7 @@ impl ApplyQueue {
         if let Some((token, index)) = self.job
             && let Some(prepared) = result.claim(token)
         {
-            (self.job, self.prepared) = (None, Some(Box::new(prepared)).filter(|_| index == state.index));
+            (self.job, self.prepared) = (None, (index == state.index).then(|| Box::new(prepared)));
         }
     }
 

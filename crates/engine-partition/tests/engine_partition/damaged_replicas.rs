@@ -268,7 +268,7 @@ fn a_replica_that_took_anothers_place_is_replaced_too_when_the_journal_lost_all_
     let first = damage(&mut rig, |file| file.truncate(BLOCK_BYTES + 1));
     rig.publish(0, 0, "more");
     // All that the journal had of the new one is gone, and something of the one before is left.
-    let second = damage(&mut rig, |file| file.truncate(0));
+    let second = damage(&mut rig, |file| file.clear());
     assert_ne!(first, second, "one that had confirmed records began again with nothing");
     assert_eq!(rig.read_from(2, 0).len(), VALUES + 2);
 }

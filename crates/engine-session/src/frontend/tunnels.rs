@@ -102,7 +102,7 @@ impl Tunnels {
         let request = frame.message::<proto::ForwardedSession>().and_then(|request| {
             let message = format!("the partition's leader already has {TUNNELS_MAX} forwarded sessions on this shard");
             let full = || Error::new(ErrorKind::Overloaded, message).with_limit(TUNNELS_MAX as u64);
-            Some(request).filter(|_| self.open.len() < TUNNELS_MAX).ok_or_else(full)
+            (self.open.len() < TUNNELS_MAX).then_some(request).ok_or_else(full)
         });
         let request = match request {
             Ok(request) => request,
@@ -124,7 +124,7 @@ impl Tunnels {
         let mut session = Session::new(env, client.into(), Listener::default());
         // Unless the gateway reports that the client is gone.
         session.departure = Departure::Interrupted;
-        session.client.gateway = Some(gateway).filter(|_| !request.is_detour);
+        session.client.gateway = (!request.is_detour).then_some(gateway);
         sessions.attach(env, key, session);
         let origin = Origin::new(env.shard, ReplyTo::Session(key), frame.request_id, frame.op);
         sessions.open_forwarded(env, outbox, view, origin, &request);

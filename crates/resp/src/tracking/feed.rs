@@ -49,7 +49,7 @@ impl Feed {
             }
             // Without a position it starts once more, as after a failure.
             feed.lanes.push(Lane {
-                position: Some(started?.end).filter(|_| !is_replacement),
+                position: (!is_replacement).then_some(started?.end),
                 poll: Poll::Due(now),
                 ..Lane::default()
             });

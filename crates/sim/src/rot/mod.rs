@@ -394,7 +394,7 @@ fn block_of(bytes: &[u8], at: usize) -> &[u8] {
 /// The bytes of the write with the highest position in an express file. Its header follows the tag 1, and has the position
 /// at byte 4 and the length at byte 44.
 fn last_express_write(file: &[u8]) -> Option<Range<usize>> {
-    let first_blocks = file.chunks_exact(BLOCK_BYTES).enumerate().filter(|(_, block)| block[0] == 1);
+    let first_blocks = file.as_chunks::<BLOCK_BYTES>().0.iter().enumerate().filter(|(_, block)| block[0] == 1);
     let (number, block) = first_blocks.max_by_key(|(_, block)| (&block[1 + 4..]).get_u64_le())?;
     let blocks = ((&block[1 + 44..]).get_u32_le() as usize).div_ceil(BLOCK_BYTES - 1);
     Some(number * BLOCK_BYTES..(number + blocks) * BLOCK_BYTES)

@@ -64,7 +64,7 @@ pub(super) fn decode(bytes: &[u8], base: Offset) -> Option<Segment> {
     if Offset(get_u64(header, 8)) != base || get_u32(header, 64) as usize * MARK_BYTES != marks.len() {
         return None;
     }
-    let mark = |bytes: &[u8]| Mark {
+    let mark = |bytes: &[u8; MARK_BYTES]| Mark {
         offset: Offset(get_u64(bytes, 0)),
         byte: get_u64(bytes, 8),
         max_timestamp_before: get_u64(bytes, 16) as i64,
@@ -79,7 +79,7 @@ pub(super) fn decode(bytes: &[u8], base: Offset) -> Option<Segment> {
         max_timestamp: get_u64(header, 48) as i64,
         first_append_time: None,
         max_append_time: WallMs(get_u64(header, 56) as i64),
-        marks: marks.chunks_exact(MARK_BYTES).map(mark).collect(),
+        marks: marks.as_chunks().0.iter().map(mark).collect(),
         sealed: true,
         durable_bytes: bytes,
     })

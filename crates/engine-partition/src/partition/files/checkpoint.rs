@@ -319,7 +319,7 @@ impl Checkpointer {
         }
         self.full_flush = self.full_flush.map(|_| FullFlush::Wanted);
         (self.checkpoint, self.failed_at) = (None, Some(env.now.mono));
-        self.error = Some(error).filter(|_| !self.is_abandoned);
+        self.error = (!self.is_abandoned).then_some(error);
     }
 
     /// Removes the oldest checkpoints first, so that a crash leaves the newest.

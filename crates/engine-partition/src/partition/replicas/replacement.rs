@@ -28,7 +28,7 @@ impl Replicas {
             if let Some(replica) = replica.replica.joined_replacement(env, raft) {
                 return Some(Command::ReplicaJoined { partition, replica, time });
             }
-            let own = Some(replica.replica.id).filter(|_| replica.is_to_be_replaced(now, journal_wants_space));
+            let own = replica.is_to_be_replaced(now, journal_wants_space).then_some(replica.replica.id);
             Some(Command::ReplaceReplica {
                 partition,
                 replica: replica.replica.came_too_late(env, raft).or(own)?,

@@ -13,7 +13,6 @@ mod report;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use lockgate_client::{HostPort, Producer, ProducerConfig, Record};
@@ -115,16 +114,16 @@ pub async fn move_backlog(args: &Move, options: &Options, host: &dyn Host) -> Re
     };
     tokio::select! {
         never = stop => never,
-        never = keep_alive(args, listener, source) => match never {},
+        never = keep_alive(args, listener, source) => never,
         summary = run => summary,
     }
 }
 
 /// Keeps the selected queues from expiring in RabbitMQ while they wait for their turn. A declaration counts as a use.
-async fn keep_alive(args: &Move, listener: &Listener, source: &Source) -> Infallible {
+async fn keep_alive(args: &Move, listener: &Listener, source: &Source) -> ! {
     let selected = source.queues.iter().filter(|queue| args.includes(queue));
     let expiring = Vec::from_iter(selected.filter_map(|queue| Some((queue, queue.limit("expires")?))));
-    let Some(shortest_ms) = expiring.iter().map(|(_, ms)| *ms).min() else { return std::future::pending().await };
+    let Some(shortest_ms) = expiring.iter().map(|(_, ms)| *ms).min() else { std::future::pending::<!>().await };
     loop {
         // The queue's own move reports a failure.
         concurrently(expiring.iter().map(async |(queue, _)| Reader::open(listener, queue).await?.close().await)).await;

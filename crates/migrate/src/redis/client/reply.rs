@@ -84,7 +84,8 @@ impl Reply {
 
 /// A value in a list of names and values. Redis before 7.0 lacks some fields.
 pub(crate) fn field<T>(map: &[Reply], name: &str, convert: fn(&Reply) -> Option<T>) -> Option<T> {
-    map.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|own| own == name)).and_then(|pair| convert(&pair[1]))
+    let [_, value] = map.as_chunks().0.iter().find(|[key, _]| key.text().is_some_and(|own| own == name))?;
+    convert(value)
 }
 
 /// Splits the reply of a scan into the next cursor, which is `None` at the end, and the items.
