@@ -3,6 +3,7 @@
 
 KAFKA_VERSION=4.3.0
 # The old client and migration source. On Java 25, SASL fails in 3.9.0.
+# shellcheck disable=SC2034 # The suites read it.
 KAFKA_3_VERSION=3.9.2
 RABBITMQ_VERSION=4.2.5
 # For migrations, with LOCKGATE_RABBITMQ_3=1.
