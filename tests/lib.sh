@@ -35,7 +35,8 @@ require_installers() {
 # Installs pinned requirements into a cached virtual environment, and sets `venv` to its directory.
 # Usage: require_venv NAME REQUIREMENTS_FILE
 require_venv() {
-    require_programs python3:python3 flock:util-linux
+    require_version Python 3.14 python3 --version
+    require_programs flock:util-linux
     venv=$cache/$1-$({ python3 -VV; cat "$2"; } | sha256sum | cut -c1-16)
     mkdir -p "$cache"
     (

@@ -35,12 +35,13 @@ def test_node(start, tmp_path):
     assert json.loads((tools / "package.json").read_text())["version"] == lockgate.__version__
     options = [
         "--noEmit",
+        "--ignoreConfig",
         "--strict",
         "--skipDefaultLibCheck",
         "--module",
-        "node16",
+        "nodenext",
         "--lib",
-        "es2023",
+        "es2025",
         "--types",
         "node",
     ]

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::support::not_run::not_run;
 use crate::support::{Scratch, shown};
 
 /// Runs an interpreter, which must be there.
@@ -34,17 +33,9 @@ fn javascript_publishes_and_reads_over_a_websocket() {
     let scratch = Scratch::new();
     let broker = scratch.broker();
     scratch.run(&broker, &["topic", "create", "t"]);
-    let options: [&[&str]; 2] = [&[], &["--experimental-websocket"]];
-    let has_websocket = |option: &&[&str]| {
-        let asked = run(&scratch, "node", "nodejs", &[option, &["-p", "typeof WebSocket"][..]].concat());
-        asked.stdout.starts_with(b"function")
-    };
-    let Some(option) = options.into_iter().find(has_websocket) else {
-        return not_run("JavaScript over a websocket: takes Node.js 20.10 or later");
-    };
     let (program, url) = (example("client.mjs"), format!("ws://{}", broker.client));
     for expected in ["0: ä1\n", "1: ä1\n"] {
-        let output = run(&scratch, "node", "nodejs", &[option, &[&program, &url, "t", "ä1"]].concat());
+        let output = run(&scratch, "node", "nodejs", &[&program, &url, "t", "ä1"]);
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{}", shown(&output));
     }
     let text = scratch.run(&broker, &["consume", "t"]);
