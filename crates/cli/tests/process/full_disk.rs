@@ -2,6 +2,7 @@
 //! no crash loop.
 
 use std::fs;
+use std::io::Write;
 
 use lockgate_engine_testkit::says::says;
 use lockgate_wire::ErrorKind;
@@ -32,13 +33,14 @@ impl Small {
         self.scratch.file("data/lost+found")
     }
 
-    /// Takes all the room that is left.
+    /// Takes all the room that is left, including what a running broker frees meanwhile.
     fn fill(&self) {
-        let mut ballast = fs::read(self.ballast()).unwrap_or_default();
-        ballast.resize(ballast.len() + self.disk.free_bytes() as usize, 1);
-        // The last write of it fails for want of room: that is how it knows.
-        drop(fs::write(self.ballast(), ballast));
-        assert!(self.disk.free_bytes() < 64 * 1024, "{} bytes are left", self.disk.free_bytes());
+        let mut ballast = fs::File::options().create(true).append(true).open(self.ballast()).unwrap();
+        wait_until("the disk is full", || {
+            // It may fail for lack of space.
+            drop(ballast.write_all(&vec![1; self.disk.free_bytes() as usize]));
+            self.disk.free_bytes() < 64 * 1024
+        });
     }
 
     fn publish_until_refused(publisher: &mut Publisher) -> lockgate_wire::Error {
