@@ -52,7 +52,7 @@ def go(client: str) -> list[object]:
 
 KAFKA, REDIS, AMQP = Protocol
 ALL_MODES = tuple(Mode)
-KAFKA_3 = pins.find("matrix/install.sh", r"for version in (\S+)")
+KAFKA_3 = pins.find("shared/reference/install.sh", r"^KAFKA_3_VERSION=(\S+)")
 KAFKA_4 = pins.find("shared/reference/install.sh", r"^KAFKA_VERSION=(\S+)")
 # The versions of kcat and redis-cli are those of Debian 12.
 CLIENTS = (
