@@ -76,7 +76,8 @@ fn receiver(draft: &Draft, partition: usize, node: NodeId) -> Result<usize, Stri
     let at = draft.nodes.position(node);
     let obstacle = match draft.nodes.get(at).filter(|known| known.id == node) {
         None => "was removed",
-        Some(known) if !known.is_eligible() => "takes no replicas now (see `lockgate node list`)",
+        Some(known) if !known.is_serving => "takes no replicas now (see `lockgate node list`)",
+        Some(known) if !known.is_eligible() => "has as many replicas as `node.max_replicas` or its memory allows",
         Some(_) if draft.fit(partition, at) == Fit::Excluded => "does not match the topic's `require`",
         Some(known) if !known.space.fits(draft.partitions[partition].size_bytes) => "lacks the disk space",
         Some(_) => return Ok(at),

@@ -27,9 +27,9 @@ pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> 
         partitions.iter().try_for_each(|assignment| check_partition(assignment, *replication_factor))?;
     }
     let plan = plan(view, limits);
-    // The operator may have removed every node that a topic prefers, or removed or excluded one of a reassignment.
-    let is_unmet =
-        |reason: &str| ["prefer_leader", "was removed", "match the topic's"].iter().any(|it| reason.contains(it));
+    // The operator may have removed every node that a topic prefers, or removed, excluded or filled one of a reassignment.
+    let causes = ["prefer_leader", "was removed", "match the topic's", "has as many replicas as"];
+    let is_unmet = |reason: &str| causes.iter().any(|cause| reason.contains(cause));
     let unmet_preferences = plan.unplaceable.iter().filter(|(_, reason)| is_unmet(reason)).count();
     // Without measurements, the plan has moves to preferred nodes whose disks are too full.
     let is_optional = |change: &PartitionChange| matches!(change.step, Some(Step::Start(start)) if start.reason() == MoveReason::Constraint);

@@ -105,6 +105,16 @@ fn a_reassignment_to_a_stopped_node_is_reported_and_continues_later() {
 }
 
 #[test]
+fn a_reassignment_to_a_full_node_names_the_limit() {
+    let mut cluster = Cluster::of(4);
+    cluster.create_on("t", &[&[1, 2, 3], &[2, 3, 4]]);
+    cluster.restart(4, |node| node.profile.max_replicas = 1);
+    change(&mut cluster, AssignAction::Set, 1, &[2, 3, 4]);
+    change(&mut cluster, AssignAction::Set, 0, &[1, 2, 4]);
+    assert!(cluster.settle().unplaceable[0].1.contains("node 4 has as many replicas as `node.max_replicas`"));
+}
+
+#[test]
 fn a_reassignment_drops_no_intact_replica_while_one_that_stays_is_down() {
     let mut cluster = Cluster::of(3);
     cluster.create_on("t", &[&[1, 2, 3]]);
