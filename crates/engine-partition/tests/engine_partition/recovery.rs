@@ -495,6 +495,8 @@ proptest! {
                 }
             }
             let list = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: None, ..Default::default() };
+            // Retention that has become due runs after the first response.
+            let _: proto::ListOffsetsOk = node.ask(c, &list);
             let kept: proto::ListOffsetsOk = node.ask(c, &list);
             prop_assert_eq!(kept.high_watermark, log.len() as u64);
             let read = node.read_all(c, topic, 0, kept.earliest_offset);
