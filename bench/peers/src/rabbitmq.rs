@@ -32,12 +32,12 @@ pub async fn measure(program: &Path, load: Load) -> Result<Measured> {
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
     let durable = QueueDeclareOptions { durable: true, ..Default::default() };
-    channel.queue_declare(QUEUE, durable, arguments).await?;
+    channel.queue_declare(QUEUE.into(), durable, arguments).await?;
     let record = vec![b'x'; load.size];
     let published = publish(load, async || {
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
         let options = BasicPublishOptions::default();
-        let confirm = channel.basic_publish("", QUEUE, options, &record, properties).await?;
+        let confirm = channel.basic_publish("".into(), QUEUE.into(), options, &record, properties).await?;
         Ok(async { if confirm.await?.is_ack() { Ok(()) } else { Err("RabbitMQ rejected a message".into()) } })
     });
     let published = published.await?;
@@ -83,7 +83,7 @@ async fn start(program: &Path) -> Result<([Broker; 2], u16)> {
 async fn consume(channel: &Channel, load: Load, records: usize) -> Result<f64> {
     channel.basic_qos(load.prefetch, BasicQosOptions::default()).await?;
     let options = BasicConsumeOptions::default();
-    let deliveries = channel.basic_consume(QUEUE, "reader", options, FieldTable::default()).await?;
+    let deliveries = channel.basic_consume(QUEUE.into(), "reader".into(), options, FieldTable::default()).await?;
     let mut deliveries = deliveries.take(records);
     let start = Instant::now();
     while let Some(delivery) = deliveries.next().await {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use redis::aio::MultiplexedConnection;
 use redis::streams::{StreamReadOptions, StreamReadReply};
-use redis::{AsyncCommands, Client};
+use redis::{AsyncCommands, AsyncConnectionConfig, Client};
 
 use crate::Result;
 use crate::broker::{Broker, free_ports, version};
@@ -24,7 +24,9 @@ pub async fn measure(program: &Path, load: Load, fsync: &str) -> Result<Measured
     })?;
     broker.wait_for_port(port).await?;
     let client = Client::open(format!("redis://127.0.0.1:{port}"))?;
-    let connection = client.get_multiplexed_async_connection().await?;
+    // Under load, a sync can outlast the default timeout.
+    let config = AsyncConnectionConfig::new().set_response_timeout(None);
+    let connection = client.get_multiplexed_async_connection_with_config(&config).await?;
     let record = vec![b'x'; load.size];
     let record = record.as_slice();
     let published = publish(load, async || {
