@@ -7,15 +7,14 @@ set -euo pipefail
 output=${1:+$(realpath -m "$1")}
 binary=${LOCKGATE_BINARY:+$(realpath -e "$LOCKGATE_BINARY")}
 cd "$(dirname "$0")/.."
-source scripts/lib.sh
+source scripts/release-lib.sh
 
 output=${output:-$(target_directory)/dist}
 if [[ -z $binary ]]; then
     binary=$(scripts/build-dist)
 fi
-version=$("$binary" --version)
-version=${version%%+*}
-name=lockgate-${version##* }-$(rustc -vV | sed -n 's/^host: //p')
+version=$(version_of "$binary")
+name=lockgate-$version-$(rustc -vV | sed -n 's/^host: //p')
 
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
@@ -24,8 +23,7 @@ install -m 755 "$binary" "$staging/$name/lockgate"
 cp -R LICENSE README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md deploy docs examples "$staging/$name"
 
 # Fixed order, ownership and timestamps make the archive reproducible for a given binary.
-timestamp=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
+timestamp=$(release_time)
 tar -C "$staging" --sort=name --owner=0 --group=0 --numeric-owner --mode=go=rX --mtime="@$timestamp" -c "$name" |
     gzip -n >"$output/$name.tar.gz"
-(cd "$output" && sha256sum "$name.tar.gz" >"$name.tar.gz.sha256")
-printf '%s\n' "$output/$name.tar.gz" "$output/$name.tar.gz.sha256"
+add_checksum "$output/$name.tar.gz"

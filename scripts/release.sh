@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the archive, the Python wheel and the npm tarball for this platform, each with a SHA-256 checksum, and prints
-# their paths. Fails if the packages' versions disagree.
+# Builds the archive, the Debian package, the Python wheel and the npm tarball for this platform, each with a SHA-256
+# checksum, and prints their paths. Fails if the packages' versions disagree.
 #
 # Usage: scripts/release.sh [OUTPUT_DIRECTORY]     (default: dist/ in Cargo's target directory)
 #
@@ -15,6 +15,7 @@ output=${1:+$(realpath -m "$1")}
 artifacts=${LOCKGATE_ARTIFACTS:+$(realpath -e "$LOCKGATE_ARTIFACTS")}
 cd "$(dirname "$0")/.."
 source tests/lib.sh
+source scripts/release-lib.sh
 
 # Usage: expect_version ARTIFACT ITS_VERSION
 expect_version() {
@@ -33,7 +34,7 @@ if [[ -z $artifacts ]]; then
 else
     binary=$artifacts/lockgate
 fi
-expect_version lockgate "$("$binary" --version | sed 's/^lockgate //; s/+.*//')"
+expect_version lockgate "$(version_of "$binary")"
 
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
@@ -41,12 +42,10 @@ assemble_clients "$artifacts" "$staging" >&2
 expect_version liblockgate_python.so "$(PYTHONPATH=$staging python3 -c 'import lockgate; print(lockgate.__version__)')"
 
 LOCKGATE_BINARY=$binary scripts/release-archive.sh "$output"
+LOCKGATE_BINARY=$binary scripts/release-deb.sh "$output"
 wheel=$(python3 scripts/release-wheel.py "$staging/lockgate" "$version" "$output")
 cp LICENSE "$staging/node_modules/lockgate"
 tarball=$(cd "$staging/node_modules/lockgate" && npm pack --ignore-scripts --loglevel=error --pack-destination "$output")
 
-cd "$output"
-for package in "${wheel##*/}" "$tarball"; do
-    sha256sum "$package" >"$package.sha256"
-    printf '%s\n' "$output/$package" "$output/$package.sha256"
-done
+add_checksum "$wheel"
+add_checksum "$output/$tarball"

@@ -62,12 +62,16 @@ def test_the_released_packages_install_and_run(single, start, tmp_path):
     run(built, "strip", "-o", "liblockgate_python.so", PROGRAMS / "lockgate/_native.abi3.so")
     run(built, "strip", "-o", "liblockgate_node.so", PROGRAMS / "node_modules/lockgate/lockgate.node")
     files = run(tmp_path, ROOT / "scripts/release.sh", "the dist", LOCKGATE_ARTIFACTS="built").splitlines()
-    archive, wheel, tarball = files[::2]
-    assert run(tmp_path / "the dist", "sha256sum", "--check", *files[1::2], LC_ALL="C").count(": OK") == 3
+    archive, package, wheel, tarball = files[::2]
+    assert run(tmp_path / "the dist", "sha256sum", "--check", *files[1::2], LC_ALL="C").count(": OK") == 4
 
     run(tmp_path, "tar", "-xf", archive)
     (binary,) = tmp_path.glob(f"lockgate-{lockgate.__version__}-*/lockgate")
     assert run(tmp_path, binary, "--version") == run(tmp_path, BINARY, "--version")
+
+    run(tmp_path, "dpkg-deb", "--extract", package, "root")
+    assert run(tmp_path, "root/usr/bin/lockgate", "--version") == run(tmp_path, BINARY, "--version")
+    assert "ExecStart=/usr/bin/lockgate " in (tmp_path / "root/lib/systemd/system/lockgate.service").read_text()
 
     (application := tmp_path / "application").mkdir()
     run(application, sys.executable, "-m", "venv", "venv")
