@@ -2,7 +2,7 @@
 # Builds lockgate-VERSION-TARGET.tar.gz (binary, licence, README, changelog, docs, examples) and its SHA-256 checksum.
 #
 # Usage: scripts/release-archive.sh [OUTPUT_DIRECTORY]     (default: dist/ in Cargo's target directory)
-# LOCKGATE_BINARY packages an existing binary instead of building one.
+# LOCKGATE_BINARY packages an existing binary, for x86-64 or arm64, instead of building one for this machine.
 set -euo pipefail
 output=${1:+$(realpath -m "$1")}
 binary=${LOCKGATE_BINARY:+$(realpath -e "$LOCKGATE_BINARY")}
@@ -13,8 +13,9 @@ output=${output:-$(target_directory)/dist}
 if [[ -z $binary ]]; then
     binary=$(scripts/build-dist)
 fi
+architecture=$(architecture_of "$binary")
 version=$(version_of "$binary")
-name=lockgate-$version-$(rustc -vV | sed -n 's/^host: //p')
+name=lockgate-$version-$architecture-unknown-linux-gnu
 
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT

@@ -2,7 +2,7 @@
 # Builds lockgate_VERSION_ARCHITECTURE.deb (binary, systemd unit, manual, examples) and its SHA-256 checksum.
 #
 # Usage: scripts/release-deb.sh [OUTPUT_DIRECTORY]     (default: dist/ in Cargo's target directory)
-# LOCKGATE_BINARY packages an existing binary instead of building one.
+# LOCKGATE_BINARY packages an existing binary, for x86-64 or arm64, instead of building one for this machine.
 set -euo pipefail
 if (($# > 1)) || [[ ${1:-} == -* ]]; then
     echo "usage: $0 [OUTPUT_DIRECTORY]" >&2
@@ -16,8 +16,9 @@ source scripts/release-lib.sh
 require_programs dpkg-deb:dpkg readelf:binutils >&2
 output=${output:-$(target_directory)/dist}
 binary=${binary:-$(scripts/build-dist)}
+architecture=$(architecture_of "$binary")
+architecture=${DEBIAN_NAMES[$architecture]}
 version=$(version_of "$binary")
-architecture=$(dpkg --print-architecture)
 glibc=$(readelf --version-info "$binary" | grep -oP 'GLIBC_\K[0-9.]+' | sort --version-sort | tail -n 1)
 
 root=$(mktemp -d)

@@ -1,20 +1,21 @@
 """Packs an assembled Python package as a wheel, and prints its path. Run it in the repository root.
 
-Usage: release-wheel.py PACKAGE_DIRECTORY VERSION OUTPUT_DIRECTORY
+Usage: release-wheel.py PACKAGE_DIRECTORY VERSION OUTPUT_DIRECTORY [ARCHITECTURE]
 
+ARCHITECTURE is that of the package's library, x86_64 or aarch64; the default is this machine's.
 maturin, the package's build backend, cannot pack a library that is already built.
 """
 
 import base64
 import hashlib
+import platform
 import sys
-import sysconfig
 import tomllib
 import zipfile
 from pathlib import Path
 
 # The stable ABI that Cargo.toml selects for PyO3.
-TAG = f"cp314-abi3-{sysconfig.get_platform().replace('-', '_')}"
+ABI = "cp314-abi3"
 FIELDS = {
     "name": "Name",
     "description": "Summary",
@@ -40,16 +41,16 @@ def record(name: str, content: bytes) -> str:
     return f"{name},sha256={digest},{len(content)}\n"
 
 
-def main() -> None:
-    package, version, output = sys.argv[1:]
+def main(package: str, version: str, output: str, architecture: str = platform.machine()) -> None:
+    tag = f"{ABI}-linux_{architecture}"
     sources = sorted(file for file in Path(package).rglob("*") if file.is_file() and file.suffix != ".pyc")
     files = {f"lockgate/{file.relative_to(package)}": file.read_bytes() for file in sources}
     info = f"lockgate-{version}.dist-info"
     files[f"{info}/licenses/LICENSE"] = Path("LICENSE").read_bytes()
     files[f"{info}/METADATA"] = metadata(version).encode()
-    files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: lockgate\nRoot-Is-Purelib: false\nTag: {TAG}\n".encode()
+    files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: lockgate\nRoot-Is-Purelib: false\nTag: {tag}\n".encode()
     files[f"{info}/RECORD"] = "".join([*map(record, files, files.values(), strict=True), f"{info}/RECORD,,\n"]).encode()
-    with zipfile.ZipFile(Path(output, f"lockgate-{version}-{TAG}.whl"), "w") as wheel:
+    with zipfile.ZipFile(Path(output, f"lockgate-{version}-{tag}.whl"), "w") as wheel:
         for name, content in files.items():
             # The default timestamp is fixed, which makes the wheel reproducible.
             entry = zipfile.ZipInfo(name)
@@ -59,4 +60,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])
