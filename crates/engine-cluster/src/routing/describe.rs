@@ -10,7 +10,7 @@ use lockgate_engine_base::api::mesh::Message;
 use lockgate_engine_base::api::{Origin, undescribed};
 use lockgate_engine_base::assertions::impossible;
 use lockgate_engine_base::config::limits::GATHERS;
-use lockgate_engine_base::runtime::{Env, Movable, Outbox};
+use lockgate_engine_base::runtime::{Env, Leaders, Movable, Outbox};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, PartitionId, proto};
 
 use super::Router;
@@ -29,6 +29,8 @@ pub struct Descriptions {
 struct Gather {
     origin: Origin,
     topic: Arc<TopicView>,
+    /// The last epoch that this node knows of each partition. It stands in where no leader reports one.
+    known_epochs: Vec<u32>,
     partitions: Vec<proto::PartitionDescription>,
 }
 
@@ -43,7 +45,7 @@ impl Router {
         name: &str,
     ) -> Result<Vec<(u64, PartitionId)>, Error> {
         let topic = find_topic(view, name)?;
-        let gather = self.descriptions.start(origin, topic)?;
+        let gather = self.descriptions.start(origin, topic, &self.leaders)?;
         let mut local = Vec::new();
         for assignment in &topic.partitions {
             let partition = assignment.partition;
@@ -59,14 +61,16 @@ impl Router {
 }
 
 impl Descriptions {
-    fn start(&mut self, origin: Origin, topic: &Arc<TopicView>) -> Result<u64, Error> {
+    fn start(&mut self, origin: Origin, topic: &Arc<TopicView>, leaders: &Leaders) -> Result<u64, Error> {
         if self.gathers.len() >= GATHERS {
             let message =
                 format!("the shard is at its limit of {GATHERS} concurrent topic descriptions; retry shortly");
             return Err(Error::new(ErrorKind::Overloaded, message).with_limit(GATHERS as u64));
         }
         self.last_gather += 1;
-        self.gathers.insert(self.last_gather, Gather { origin, topic: topic.clone(), partitions: Vec::new() });
+        let known_epochs = topic.partitions.iter().map(|one| leaders.term_of(one.partition).0 as u32).collect();
+        let gather = Gather { origin, topic: topic.clone(), known_epochs, partitions: Vec::new() };
+        self.gathers.insert(self.last_gather, gather);
         Ok(self.last_gather)
     }
 
@@ -109,13 +113,18 @@ impl Descriptions {
     }
 
     /// Adds one partition's description. The last one completes the request.
-    pub fn add(&mut self, outbox: &mut Outbox, id: u64, description: proto::PartitionDescription) {
+    pub fn add(&mut self, outbox: &mut Outbox, id: u64, mut description: proto::PartitionDescription) {
         let Some(gather) = self.gathers.get_mut(&id) else {
             return impossible("a partition was described for no request");
         };
+        if description.leader_node == 0
+            && let Some(epoch) = gather.known_epochs.get(description.partition as usize)
+        {
+            description.leader_epoch = *epoch;
+        }
         gather.partitions.push(description);
         if gather.partitions.len() == gather.topic.partitions.len()
-            && let Some(Gather { origin, topic, mut partitions }) = self.gathers.remove(&id)
+            && let Some(Gather { origin, topic, mut partitions, .. }) = self.gathers.remove(&id)
         {
             partitions.sort_by_key(|description| description.partition);
             outbox.respond(origin, describe_topic(&topic, partitions));
