@@ -57,6 +57,8 @@ pub struct Observations {
     pub expired: BTreeSet<NodeId>,
     /// How many replicas each node has memory for. A node that holds more keeps them.
     pub capacities: BTreeMap<NodeId, usize>,
+    /// The partitions whose leader has no link to the target of their move, each with the leader's node.
+    pub cut_off_moves: BTreeMap<PartitionId, NodeId>,
     /// Sizes, traffic and disk space.
     pub usage: Arc<Usage>,
     /// [`Plan::has_uneven_sizes`] has lasted long enough to act on it.
@@ -95,7 +97,7 @@ pub fn plan(view: &ClusterView, policy: &Policy, observations: &Observations) ->
     let balances = policy.balances && !usage.is_partial;
     let evens = |nodes: &Nodes, count| balances && !nodes.is_even(count);
     let is_sound = |node: &Node| node.is_running && node.eviction.is_none() && node.load.held <= node.max_replicas;
-    let may_need_repair = view.loads.unsettled > 0
+    let may_need_repair = view.has_unsettled_partitions()
         || nodes.zones_matter()
         || view.topics().any(|topic| topic.config.has_constraints())
         || !nodes.iter().all(|node| node.load.held == 0 || is_sound(node));

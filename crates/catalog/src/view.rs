@@ -327,6 +327,11 @@ impl ClusterView {
         self.partitions
     }
 
+    /// Whether a partition has a move or a reassignment in flight, or the wrong number of replicas.
+    pub fn has_unsettled_partitions(&self) -> bool {
+        self.loads.unsettled > 0
+    }
+
     /// How many replicas and preferred leaders a node has.
     pub fn load(&self, node: NodeId) -> Load {
         self.loads.of(node)

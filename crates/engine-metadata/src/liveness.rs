@@ -167,6 +167,31 @@ impl Liveness {
         }
     }
 
+    /// The partitions whose leader has no link to the target of their move, each with the leader's node.
+    pub(super) fn cut_off_moves(
+        &self,
+        now: MonoTime,
+        view: &ClusterView,
+        leader_of: impl Fn(PartitionId) -> Option<NodeId>,
+    ) -> BTreeMap<PartitionId, NodeId> {
+        let running = view.nodes.iter().filter(|(_, known)| known.is_running());
+        let reports = running.filter_map(|(node, known)| Some((*node, self.last(now, *node, known)?.1)));
+        let cut_links: BTreeSet<(NodeId, NodeId)> = reports
+            .flat_map(|(node, last)| last.cannot_reach.iter().map(move |other| (node, NodeId(*other))))
+            .collect();
+        // The scan below visits idle partitions too.
+        if cut_links.is_empty() || !view.has_unsettled_partitions() {
+            return BTreeMap::new();
+        }
+        let cut_off = view.assignments().filter_map(|assignment| {
+            let target = assignment.node_of(assignment.adding()?)?;
+            let leader = leader_of(assignment.partition)?;
+            let is_cut = cut_links.contains(&(leader, target)) || cut_links.contains(&(target, leader));
+            is_cut.then_some((assignment.partition, leader))
+        });
+        cut_off.collect()
+    }
+
     pub(super) fn leaderless(&self, now: MonoTime, view: &ClusterView) -> Leaderless {
         let mut all = Leaderless::new();
         for (node, known) in view.nodes.iter().filter(|(_, known)| known.is_running()) {

@@ -107,7 +107,9 @@ impl Planner {
             );
         }
         if changes.is_empty() {
-            changes.extend(self.place(env, &view, observations));
+            let leader_of = |id| cx.leaders.last_of(id);
+            let cut_off_moves = self.liveness.cut_off_moves(now, &view, leader_of);
+            changes.extend(self.place(env, &view, Observations { cut_off_moves, ..observations }));
         }
         for change in changes {
             if controller.reconcile(env, raft, change).is_err() {

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use lockgate_wire::NodeId;
+
 use super::constraints::{Constraints, Fit};
 use super::index::Index;
 use super::nodes::Nodes;
@@ -163,6 +165,11 @@ impl<'a> Draft<'a> {
 
     pub(super) fn is_damaged(&self, assignment: &Assignment, node: usize) -> bool {
         self.observations.usage.damaged.contains(&(assignment.partition, self.nodes[node].id))
+    }
+
+    /// The node of the partition's leader, if that has no link to the target of the partition's move.
+    pub(super) fn cut_off_leader(&self, assignment: &Assignment) -> Option<NodeId> {
+        self.observations.cut_off_moves.get(&assignment.partition).copied()
     }
 
     pub(super) fn fit(&self, partition: usize, node: usize) -> Fit {

@@ -91,6 +91,13 @@ impl Repair<'_, '_> {
             }
         } else if !self.draft.partitions[partition].has_majority() {
             self.report(partition, None, Obstacle::NoMajority);
+        } else if let Some((target, leader)) = target.zip(self.draft.cut_off_leader(assignment)) {
+            self.draft.report_unplaceable(partition, |_| {
+                format!(
+                    "its move to node {target} waits, because its leader on node {leader} has no link to that node; \
+                     repair the link (see `lockgate node list`)"
+                )
+            });
         }
     }
 

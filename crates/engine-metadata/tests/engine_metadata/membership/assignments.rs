@@ -56,3 +56,42 @@ fn a_partition_with_fewer_replicas_than_its_topic_counts_as_fragile() {
     assert_ne!(durability(&mut cluster), before);
     assert_eq!(cluster.status(0).fragile_topics.len(), 1);
 }
+
+#[test]
+fn a_move_over_a_cut_link_is_unplaceable_until_the_link_is_back() {
+    for (leader, target) in [(1, 2), (2, 3), (3, 1)] {
+        let mut cluster = founders();
+        let topic = cluster.create(0, TOPIC, 1);
+        assign(&mut cluster, 0, AssignAction::Set, &[leader]);
+        cluster.until(|cluster| cluster.partition(0).replica_nodes == [leader]);
+        cluster.append(0, topic, "kept");
+        let third = (5 - leader - target) as usize;
+        cluster.cut(leader as usize - 1, target as usize - 1);
+        cluster.advance(20_000);
+        assign(&mut cluster, third, AssignAction::Set, &[target]);
+        cluster.until(|cluster| cluster.status(third).unplaceable == 1);
+        let reason = cluster.status(third).unplaceable_partitions.remove(0).reason;
+        assert!(reason.contains(&format!("to node {target} waits, because its leader on node {leader}")), "{reason}");
+
+        cluster.heal();
+        cluster.until(|cluster| cluster.partition(0).replica_nodes == [target]);
+        cluster.until(|cluster| cluster.status(third).unplaceable == 0);
+        assert_eq!(cluster.values(0, topic), ["kept"]);
+    }
+}
+
+#[test]
+fn a_partition_without_a_leader_keeps_its_epoch_and_generation() {
+    let mut cluster = founders();
+    cluster.create(0, TOPIC, 1);
+    assign(&mut cluster, 0, AssignAction::Set, &[3]);
+    cluster.until(|cluster| cluster.partition(0).replica_nodes == [3]);
+    cluster.until_settled(0);
+    let before = cluster.partition(0);
+    cluster.kill(2);
+    cluster.advance(5_000);
+    let topic: proto::DescribeTopicOk = cluster.call(0, &proto::DescribeTopic { name: TOPIC.into() });
+    let after = &topic.partitions[0];
+    assert_eq!((before.leader_node, after.leader_node), (3, 0));
+    assert_eq!((after.leader_epoch, after.generation), (before.leader_epoch, before.generation));
+}
