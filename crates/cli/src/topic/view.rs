@@ -73,7 +73,7 @@ fn possible_loss(partition: &PartitionDescription, kind: TopicKind) -> Option<St
     ))
 }
 
-/// Only a leader reports the epoch, the offsets and the size.
+/// Only a leader reports the current epoch, the offsets and the size.
 fn is_measured(partition: &PartitionDescription) -> bool {
     partition.error.is_none() || partition.leader_node != 0
 }
@@ -119,6 +119,7 @@ pub(super) fn describe_json(topic: &DescribeTopicOk, names: &QueueNames) -> Valu
             "is_assigned": partition.is_assigned, "target_nodes": partition.target_nodes,
             "generation": partition.generation, "earliest_offset": known(partition.earliest_offset),
             "high_watermark": known(partition.high_watermark), "size_bytes": partition.size_bytes,
+            "known_size_bytes": known(partition.size_bytes),
             "error": partition.error.as_ref().map(|error| json!({ "kind": error.kind, "message": error.message })),
             "last_possible_loss": partition.last_possible_loss.as_ref().map(|loss| {
                 json!({ "from_offset": loss.from_offset, "found_ms": loss.found_ms })

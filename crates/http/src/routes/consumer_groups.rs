@@ -88,9 +88,10 @@ response! {
         generation: u64 = group.summary.generation,
         /// Such as `consumer` while its members are Kafka clients.
         protocol_type: Option<String> = text(group.summary.protocol_type),
-        /// The sum over the available partitions, and 0 if no lag is known. Prefer `total_lag`.
+        /// The sum of the known lags, which is only a lower bound while `total_lag` is null. Use `total_lag`.
+        #[schema(deprecated)]
         lag: u64 = group.partitions.iter().filter_map(|one| one.lag).sum(),
-        /// The partitions whose lag is unknown. Unless this is 0, `lag` is only a lower bound.
+        /// The partitions whose end offset is unknown, and with it their lag.
         unavailable_partitions: u32 = group.partitions.iter().filter(|one| one.high_watermark.is_none()).count() as u32,
         members: Vec<GroupMember> = all(group.members),
         partitions: Vec<PartitionProgress> = all(group.partitions),

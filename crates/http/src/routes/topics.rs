@@ -61,6 +61,7 @@ response! {
     Partition from one: proto::PartitionDescription {
         partition: u32,
         leader: Option<u32> = node_id(one.leader_node),
+        /// Without a leader, the last one that the responding node knows. Epochs start at 1, and 0 means none.
         leader_epoch: u32,
         replicas: Vec<u32> = one.replica_nodes.clone(),
         in_sync: Vec<u32> = one.in_sync_nodes.clone(),
@@ -68,8 +69,12 @@ response! {
         earliest_offset: Option<u64> = is_measured(&one).then_some(one.earliest_offset),
         #[schema(required)]
         high_watermark: Option<u64> = is_measured(&one).then_some(one.high_watermark),
+        /// The size on its leader; null without one.
+        known_size_bytes: Option<u64> = is_measured(&one).then_some(one.size_bytes),
+        /// Only a lower bound without a leader. Use `known_size_bytes`.
+        #[schema(deprecated)]
         size_bytes: u64,
-        /// Why it is unavailable. Without a leader, the offsets are null, and the epoch and the size are 0.
+        /// Why it is unavailable. Without a leader, the offsets are null.
         error: Option<String> = one.error.map(|error| error.message),
         last_possible_loss: Option<PossibleLoss> = one.last_possible_loss.map(Into::into),
     }
