@@ -287,7 +287,7 @@ def test_an_unknown_length_is_an_error(tmp_path):
         cluster.nodes[2].kill()
         until(lambda: api.status("GET", "queues/VHOST/jobs") == 503)
         assert api.status("GET", "queues/VHOST?page=1") == 503
-        until(lambda: api.get("queues/VHOST?columns=state,messages") == [{"state": "down"}])
+        until(lambda: api.get("queues/VHOST?columns=state,messages") == [{"state": "unknown"}])
 
 
 def test_a_policy_error_names_the_value_and_its_type(api):

@@ -75,9 +75,17 @@ async fn nodes(call: &Call) -> Result<Vec<Value>> {
     Ok(join_all(rows).await)
 }
 
+/// `None`: this node cannot reach it, but the cluster has not declared it down. The fault may be this node's.
+fn is_running(node: &proto::NodeSummary) -> Option<bool> {
+    if node.is_reached || node.detour_node != 0 {
+        return Some(true);
+    }
+    matches!(node.state(), proto::NodeState::Dead | proto::NodeState::Left).then_some(false)
+}
+
 async fn describe(call: &Call, node: &proto::NodeSummary, has_disk_alarm: bool) -> Value {
     let mut row = json!({
-        "name": node_name(node.node_id), "type": "disc", "running": node.is_reached,
+        "name": node_name(node.node_id), "type": "disc", "running": is_running(node),
         "being_drained": node.intent() != proto::NodeIntent::Serve,
     });
     let request = proto::InspectNode { node_id: node.node_id, max_connections: 0, ..Default::default() };

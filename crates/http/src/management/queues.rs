@@ -8,7 +8,7 @@ use lockgate_amqp::text::arguments_to_json;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{self, AmqpListing, AmqpQueue, ChangeAmqp, DescribeWork, ListedAmqpQueue};
-use lockgate_wire::{ErrorKind, TopicId};
+use lockgate_wire::{ErrorKind, PartitionId, TopicId};
 use serde_json::{Value, json};
 
 use super::call::{Call, no_content, node_name, not_found, stored, unknown_route};
@@ -137,8 +137,7 @@ async fn add_statistics(
         if must_be_complete && (counts.is_none() || rate.is_none()) {
             return Err(unavailable(call, queue));
         }
-        // A leader that is merely slow to report its counts is still running.
-        row["state"] = json!(if counts.is_none() && lacks_leader(call, queue) { "down" } else { "running" });
+        row["state"] = json!(if counts.is_some() { "running" } else { state_without_counts(call, queue)? });
         let Some(counts) = counts else { continue };
         counts.write_messages(row);
         row["consumers"] = json!(counts.consumers);
@@ -153,8 +152,24 @@ async fn add_statistics(
     Ok(())
 }
 
-fn lacks_leader(call: &Call, queue: &ListedAmqpQueue) -> bool {
-    (0..queue.partitions).any(|partition| leader(&call.session, queue, partition).is_none())
+/// A leader that is merely slow to report its counts is still running. One that this node does not know may be too,
+/// unless the cluster has declared so many nodes down that the partition has no majority.
+fn state_without_counts(call: &Call, queue: &ListedAmqpQueue) -> Result<&'static str> {
+    let view = call.session.api.view()?;
+    let lacks_majority = |partition: &u32| {
+        let assignment = view.assignment(PartitionId { topic: TopicId(queue.topic_id), partition: *partition });
+        assignment.is_some_and(|assignment| {
+            let nodes = assignment.replicas.iter().filter_map(|placed| view.nodes.get(&placed.node));
+            2 * nodes.filter(|node| node.is_running()).count() <= assignment.established()
+        })
+    };
+    let leaderless: Vec<u32> =
+        (0..queue.partitions).filter(|partition| leader(&call.session, queue, *partition).is_none()).collect();
+    Ok(match leaderless[..] {
+        [] => "running",
+        _ if leaderless.iter().any(lacks_majority) => "down",
+        _ => "unknown",
+    })
 }
 
 pub(super) fn readable_name(call: &Call, listed: &ListedAmqpQueue) -> String {
