@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use lockgate_client::proto::{DescribeWorkOk, WorkGroup};
+use lockgate_client::{ClientError, WorkGroups};
 use lockgate_command::names::{Name, relabel};
 use lockgate_command::{Failure, Global, escape, output};
 use serde_json::{Value, json};
@@ -12,6 +13,9 @@ use super::group::state;
 use super::{stored_group, work_groups};
 use crate::partial::{at_least, require_complete};
 use crate::time;
+
+/// The groups that are counted at once, and so share one wait for an unavailable partition.
+const CONCURRENT_GROUPS: usize = 16;
 
 /// Reads one count of a partition.
 type Count = fn(&DescribeWorkOk) -> u64;
@@ -68,13 +72,11 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
         selected = vec![known.unwrap_or_else(|| WorkGroup { name, ..WorkGroup::default() })];
     }
     let mut all = Vec::new();
-    for group in selected {
-        let stats = groups.available_stats(&group.name).await?;
-        all.push(GroupStats {
-            group,
-            partitions: stats.available.into_values().collect(),
-            unavailable: stats.unavailable,
-        });
+    for chunk in selected.chunks(CONCURRENT_GROUPS) {
+        let count = |group: &WorkGroup| tokio::spawn(GroupStats::of(groups.clone(), group.clone()));
+        for stats in Vec::from_iter(chunk.iter().map(count)) {
+            all.push(stats.await.expect("counting does not panic")?);
+        }
     }
     let json =
         || json!({ "topic": args.topic.stored(), "groups": all.iter().map(GroupStats::json).collect::<Value>() });
@@ -109,6 +111,11 @@ fn add_waits(json: &mut Value, partitions: &[DescribeWorkOk]) {
 }
 
 impl GroupStats {
+    async fn of(groups: WorkGroups, group: WorkGroup) -> Result<Self, ClientError> {
+        let stats = groups.available_stats(&group.name).await?;
+        Ok(Self { group, partitions: stats.available.into_values().collect(), unavailable: stats.unavailable })
+    }
+
     fn sum(&self, count: Count) -> u64 {
         self.partitions.iter().map(count).sum()
     }

@@ -123,6 +123,60 @@ fn keys_of_the_available_partitions_are_listed() {
 }
 
 #[test]
+fn a_partial_listing_succeeds_without_any_partition() {
+    let mut members = Members::of(3);
+    members.run("topic create jobs --kind queue --replicas 3");
+    members.run("topic create sessions --kind cache --replicas 3");
+    // The coordinators exist from their first use.
+    members.run("topic create orders");
+    members.run("group reset audit --topic orders --to earliest");
+    members.settle();
+    members.barrier();
+    members.kill(2);
+    members.kill(3);
+    let partition = || get(&members, &format!("{TOPICS}/sessions/partitions"))["items"][0].clone();
+    let has_no_leader = |topic| get(&members, &format!("{TOPICS}/{topic}"))["partitions"][0]["leader"].is_null();
+    wait_until("the leaders have stepped down", || has_no_leader("jobs") && has_no_leader("sessions"));
+    assert_eq!(partition().get("known_size_bytes"), Some(&Value::Null));
+
+    let listings = [
+        (format!("{TOPICS}/sessions/cache"), json!([0])),
+        (format!("{TOPICS}/sessions/cache/keys"), json!([0])),
+        (format!("{TOPICS}/jobs/cursors"), json!([0])),
+        (format!("{TOPICS}/jobs/groups/default/messages"), json!({ "default/default/jobs": [0] })),
+    ];
+    // Each waits for several seconds.
+    std::thread::scope(|scope| {
+        for (path, unavailable) in &listings {
+            let members = &members;
+            scope.spawn(move || {
+                assert_eq!(get(members, &format!("{path}?partial=true"))["unavailable_partitions"], *unavailable);
+            });
+        }
+        let groups = get(&members, "/v1/groups?partial=true");
+        assert_ne!(groups["unavailable_coordinators"], json!([]));
+    });
+}
+
+#[test]
+fn only_a_node_that_the_cluster_has_declared_dead_is_not_running() {
+    let mut members = Members::of(3);
+    members.run("topic create alone --kind queue --partitions 3 --replicas 1");
+    members.run("topic create replicated --kind queue --replicas 3");
+    kill_third(&mut members);
+    let column = |members: &Members, path, name: &str| -> Value {
+        get(members, path).as_array().unwrap().iter().map(|row| row.get(name).unwrap().clone()).collect()
+    };
+    wait_until("node 3 is down", || column(&members, "/api/nodes", "running") == json!([true, true, false]));
+    wait_until("its queue is down", || column(&members, "/api/queues", "state") == json!(["down", "running"]));
+
+    // Node 1 cannot tell this from its own isolation.
+    members.kill(2);
+    wait_until("node 2 is unknown", || column(&members, "/api/nodes", "running") == json!([true, null, false]));
+    wait_until("the other queue is too", || column(&members, "/api/queues", "state") == json!(["down", "unknown"]));
+}
+
+#[test]
 fn unavailable_queues_affect_only_their_own_rows() {
     let mut members = Members::of(3);
     members.settle();

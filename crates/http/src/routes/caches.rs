@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::quotas::{check_rate, check_rate_for};
-use super::reading::if_available;
+use super::reading::{PARTITION_TIMEOUT, unless_unavailable};
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::body_memory::BodyMemory;
@@ -350,7 +350,7 @@ async fn list_cache_keys(
     let whole = async { cache.keys(&prefix, from, limit).await.map_err(ApiError::from) };
     // Only a page that runs into an unavailable partition pays for asking all of them.
     let whole = match listing.partial {
-        Some(true) => if_available(cache.topic().partitions as usize, whole).await?,
+        Some(true) => unless_unavailable(PARTITION_TIMEOUT, whole).await?,
         _ => Some(whole.await?),
     };
     let (page, unavailable_partitions) = match whole {

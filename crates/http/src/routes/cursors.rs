@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use lockgate_wire::Offset;
 use utoipa_axum::routes;
 
-use super::reading::if_available_within;
+use super::reading::unless_unavailable;
 use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result};
 use crate::extract::{Body, Path, Query};
@@ -64,12 +64,11 @@ async fn list_cursors(
     let cursors = &session.cursors(&path.name()).await?;
     let partitions: Vec<u32> =
         filter.partition.map_or_else(|| (0..cursors.topic().partitions).collect(), |one| vec![one]);
-    let count = partitions.len();
     let partial = filter.partial;
     let listings = stream::iter(partitions).map(|partition| async move {
         let listing = async { cursors.list(partition).await.map_err(ApiError::from) };
         match partial {
-            Some(true) => (partition, if_available_within(PARTITION_TIMEOUT, count, listing).await),
+            Some(true) => (partition, unless_unavailable(PARTITION_TIMEOUT, listing).await),
             _ => (partition, listing.await.map(Some)),
         }
     });

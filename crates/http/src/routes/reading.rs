@@ -24,7 +24,7 @@ use crate::random;
 use crate::session::{Session, TIMEOUT};
 
 /// How long one of several partitions may hold up the others.
-const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Partitions that are asked at once. It stays below a session's limit of requests in flight.
 pub(super) const CONCURRENCY: usize = 256;
 /// The bytes of one fetch.
@@ -120,9 +120,14 @@ pub(super) async fn if_available_within<T>(
     count: usize,
     request: impl Future<Output = Result<T>>,
 ) -> Result<Option<T>> {
-    if count == 1 {
-        return request.await.map(Some);
-    }
+    if count == 1 { request.await.map(Some) } else { unless_unavailable(timeout, request).await }
+}
+
+/// Runs a request for one partition. `None`: that partition is unavailable, even if it is the only one.
+pub(super) async fn unless_unavailable<T>(
+    timeout: Duration,
+    request: impl Future<Output = Result<T>>,
+) -> Result<Option<T>> {
     match tokio::time::timeout(timeout, request).await {
         Ok(Err(error)) if !error.is_transient() => Err(error),
         outcome => Ok(outcome.ok().and_then(Result::ok)),
