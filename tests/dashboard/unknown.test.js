@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { shown } from "./support/browser.js";
-import { useFixture } from "./support/fixture.js";
+import { adding, useFixture } from "./support/fixture.js";
 import { pathOf } from "./support/server.js";
 
 const SLOW_CACHES = ["a1", "a2", "a3", "a4", "a5", "a6"];
@@ -17,19 +17,6 @@ const fixture = useFixture(async (server) => {
   await server.put("sessions", [{ key: "k", value: "v" }]);
 });
 
-/** Opens a route, with changes to the responses of API paths. */
-async function openWith(t, route, changes) {
-  const page = await fixture.open(t, "settings");
-  for (const [path, change] of Object.entries(changes))
-    await page.route(
-      (url) => url.pathname === `/v1/${path}`,
-      async (request) => request.fulfill({ json: change(await fixture.server.api("GET", path)) }),
-    );
-  await page.visit(route);
-  return page;
-}
-
-const adding = (fields) => (body) => ({ ...body, ...fields });
 const row = (page, hasText) => page.getByRole("row").filter({ hasText });
 
 /** Waits until a row has this text. Whitespace between cells counts as one space. */
@@ -51,7 +38,7 @@ const history = (samples) =>
   });
 
 test("a partial sample shows rates and rankings as unknown", async (t) => {
-  const page = await openWith(t, "topics", { activity: adding({ topics: [], groups: [], is_partial: true }) });
+  const page = await fixture.openWith(t, "topics", { activity: adding({ topics: [], groups: [], is_partial: true }) });
   await rowShows(page, /orders .* unknown unknown /);
   await shown(page, "has not sampled them yet");
   await page.visit("overview");
@@ -59,39 +46,39 @@ test("a partial sample shows rates and rankings as unknown", async (t) => {
 });
 
 test("a complete sample shows an idle topic's rates as zero", async (t) => {
-  const page = await openWith(t, "topics", { activity: adding({ topics: [], is_partial: false }) });
+  const page = await fixture.openWith(t, "topics", { activity: adding({ topics: [], is_partial: false }) });
   await rowShows(page, /orders .* 2 0 0 /);
   assert.equal(await page.locator(".notice").count(), 0);
 });
 
 test("rows that never load do not hold up the others", async (t) => {
   const page = await fixture.open(t, "settings");
-  await page.route(/topics\/a\d\/cache$/, () => {});
+  await page.route(/topics\/a\d\/cache\?/, () => {});
   await page.visit("caches");
   await rowShows(page, /sessions 1 1 1 \d+ B/);
 });
 
 test("slow rows load in the end", async (t) => {
   const page = await fixture.open(t, "settings");
-  await page.route(/topics\/a\d\/cache$/, (request) => setTimeout(() => request.continue().catch(() => {}), 700));
+  await page.route(/topics\/a\d\/cache\?/, (request) => setTimeout(() => request.continue().catch(() => {}), 700));
   await page.visit("caches");
   for (const name of SLOW_CACHES) await rowShows(page, new RegExp(`${name} 1 1 0 0 B`));
 });
 
 test("a group with partial samples is not shown as keeping up", async (t) => {
-  const page = await openWith(t, "groups", { "activity/history": history(Array(3).fill([0, true])) });
+  const page = await fixture.openWith(t, "groups", { "activity/history": history(Array(3).fill([0, true])) });
   await rowShows(page, /billing .* 2 unknown measuring…/);
 });
 
 test("the end of partial samples is not shown as a rising lag", async (t) => {
   const samples = [[0, true], ...Array(3).fill([2, false])];
-  const page = await openWith(t, "groups", { "activity/history": history(samples) });
+  const page = await fixture.openWith(t, "groups", { "activity/history": history(samples) });
   await rowShows(page, /billing .* 2 1 min steady/);
 });
 
 test("a group without any known lag does not show zero", async (t) => {
   const uncommitted = (group) => ({ ...group, lag: 0, partitions: group.partitions.map(adding({ lag: null })) });
-  const page = await openWith(t, "groups", { [pathOf("billing", "groups")]: uncommitted });
+  const page = await fixture.openWith(t, "groups", { [pathOf("billing", "groups")]: uncommitted });
   await rowShows(page, /billing .* – – unknown/);
 });
 
@@ -106,16 +93,18 @@ for (const [name, change, expected] of [
   ["a lag of zero that lacks a partition is unknown", withUncommitted(0, 9), /billing .* unknown unknown unknown/],
   ["an empty partition without an offset has no lag", withUncommitted(0, 0), /billing .* 0 0 ms keeping up/],
 ])
-  test(name, async (t) => rowShows(await openWith(t, "groups", { [pathOf("billing", "groups")]: change }), expected));
+  test(name, async (t) => {
+    await rowShows(await fixture.openWith(t, "groups", { [pathOf("billing", "groups")]: change }), expected);
+  });
 
 test("a lag whose age is not measured yet is not shown as keeping up", async (t) => {
   const items = [0, 5000, 10_000].map((time_ms) => ({ time_ms, backlog: 2, backlog_age_ms: 0, is_partial: false }));
-  const page = await openWith(t, "groups", { "activity/history": adding({ items }) });
+  const page = await fixture.openWith(t, "groups", { "activity/history": adding({ items }) });
   await rowShows(page, /billing .* 2 unknown steady/);
 });
 
 test("a listing of groups says that it lacks a coordinator", async (t) => {
-  const page = await openWith(t, "groups", { groups: adding({ unavailable_coordinators: [3] }) });
+  const page = await fixture.openWith(t, "groups", { groups: adding({ unavailable_coordinators: [3] }) });
   for (const route of ["groups", "topics/orders?tab=groups"]) {
     await page.visit(route);
     await shown(page, "1 group coordinator did not respond");
@@ -126,7 +115,7 @@ test("a listing of groups says that it lacks a coordinator", async (t) => {
 test("a cache's totals without a partition are lower bounds", async (t) => {
   const partial = adding({ unavailable_partitions: [1] });
   const changes = Object.fromEntries(["a1", "sessions"].map((name) => [`${pathOf(name)}/cache`, partial]));
-  const page = await openWith(t, "caches", changes);
+  const page = await fixture.openWith(t, "caches", changes);
   await rowShows(page, /a1 1 1 unknown unknown/);
   await rowShows(page, /sessions 1 1 ≥ 1 ≥ \d+ B/);
   await page.visit("caches/sessions");
@@ -136,5 +125,5 @@ test("a cache's totals without a partition are lower bounds", async (t) => {
 test("traffic between zones without a node is a lower bound", async (t) => {
   const crossing = adding({ cross_zone_bytes: { replication: 1024 } });
   const traffic = ({ items }) => ({ items: items.map(crossing), unavailable_nodes: [2] });
-  await rowShows(await openWith(t, "cluster", { traffic }), /Replication unknown ≥ 1 KiB/);
+  await rowShows(await fixture.openWith(t, "cluster", { traffic }), /Replication unknown ≥ 1 KiB/);
 });

@@ -220,7 +220,7 @@ declare namespace Api {
     unreadable_records: number;
     unavailable_partitions: number[];
   };
-  type Messages = { items: Message[]; more: boolean };
+  type Messages = { items: Message[]; more: boolean; unavailable_partitions: Record<string, number[]> };
   type WorkGroup = { name: string; paused: boolean; settings: Record<string, string>; overridden: string[] };
   type WorkCounts = {
     ready: number;
@@ -255,6 +255,7 @@ declare namespace Api {
     type?: string;
     elements?: number;
   };
+  type CacheKeys = { items: CacheKey[]; next: string | null; unavailable_partitions: number[] };
   type CacheElement = {
     element: string | null;
     element_base64?: string;

@@ -6,6 +6,12 @@ import { after, before } from "node:test";
 import { launchBrowser, newPage } from "./browser.js";
 import { startServer, stopAll } from "./server.js";
 
+/** Matches the requests for an API path. */
+export const at = (path) => (url) => url.pathname === `/v1/${path}`;
+
+/** A change that sets fields of a response. */
+export const adding = (fields) => (body) => ({ ...body, ...fields });
+
 export function useFixture(prepare = () => {}, start = startServer) {
   const fixture = {
     /** Opens a route. The test fails on any problem in the page that `expected` does not match. */
@@ -16,6 +22,18 @@ export function useFixture(prepare = () => {}, start = startServer) {
         await page.context().close();
         assert.deepEqual(problems, []);
       });
+      await page.visit(route);
+      return page;
+    },
+
+    /** Opens a route, with changes to the responses of API paths. */
+    async openWith(t, route, changes) {
+      const page = await fixture.open(t, "settings");
+      for (const [path, change] of Object.entries(changes))
+        await page.route(at(path), async (request) => {
+          const { search } = new URL(request.request().url());
+          await request.fulfill({ json: change(await fixture.server.api("GET", path + search)) });
+        });
       await page.visit(route);
       return page;
     },

@@ -16,6 +16,9 @@ export const topicsOf = (group) => [...new Set(group.partitions.map((one) => one
 /** The API reports an age of 0 until the coordinator has read it. @param {number} lag @param {number} ageMs */
 const lacksAge = (lag, ageMs) => lag > 0 && ageMs === 0;
 
+/** An empty partition has no lag, with or without a committed offset. @param {Api.Progress} partition */
+export const lacksLag = ({ lag, high_watermark }) => lag === null && high_watermark !== 0;
+
 /** Describes a group, with the age and the trend of its lag. @param {string} name @param {AbortSignal} signal */
 export async function describeGroup(name, signal) {
   /** @type {Api.Group} */
@@ -26,9 +29,7 @@ export async function describeGroup(name, signal) {
   const expectsLag = group.partitions.length > 0 || group.total_lag === null;
   const isUnknown = expectsLag && group.partitions.every((one) => one.lag === null);
   const lag = isUnknown ? undefined : group.lag;
-  // An empty partition has no lag, with or without a committed offset.
-  const lacksLag = group.partitions.some((one) => one.lag === null && one.high_watermark !== 0);
-  const isPartial = isUnavailable || (lacksLag && !isUnknown);
+  const isPartial = isUnavailable || (group.partitions.some(lacksLag) && !isUnknown);
   const last = points.at(-1);
   const isSamplePartial = last && (last.isPartial || lacksAge(last.backlog, last.backlog_age_ms));
   const isAgePartial = isPartial || Boolean(lag && isSamplePartial);

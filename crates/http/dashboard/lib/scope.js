@@ -11,7 +11,6 @@ const ROW_REQUESTS = 3;
 /** Rows that take longer share these further requests. A browser opens at most six connections to a server. */
 const SLOW_ROW_MS = 500;
 const SLOW_ROW_REQUESTS = 2;
-const BATCH_REQUESTS = 4;
 const ROW_REDRAW_MS = 200;
 const ROWS_CACHED = 200;
 
@@ -24,21 +23,6 @@ export const asError = (thrown) => (thrown instanceof Error ? thrown : new Error
 /** @param {number} intervalMs @param {number} start */
 const pauseAfter = (intervalMs, start) =>
   Math.max(intervalMs, Math.min(BACKOFF * (performance.now() - start), MAX_PAUSE_MS));
-
-/**
- * Sends a request for each item, a few at a time. The first failure cancels those that have not started.
- * @template T, U @param {T[]} items @param {(item: T) => Promise<U>} request
- */
-export async function mapConcurrently(items, request) {
-  /** @type {U[]} */
-  const results = [];
-  let next = 0;
-  const work = async () => {
-    for (let at = next++; at < items.length; at = next++) results[at] = await request(items[at]);
-  };
-  await Promise.all(Array.from({ length: BATCH_REQUESTS }, work)).finally(() => (next = items.length));
-  return results;
-}
 
 export class Scope {
   #controller = new AbortController();

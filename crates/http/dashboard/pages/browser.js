@@ -4,9 +4,10 @@ import { ApiError, get, pathOf, query } from "../lib/api.js";
 import { gapsBefore, isCompacted } from "../lib/compaction.js";
 import { h, withValue } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
+import { partitionGap } from "../lib/gaps.js";
 import { Scope } from "../lib/scope.js";
 import { PRESENTATION, recordKey, recordTable } from "../ui/record.js";
-import { button, loaded, notice, select } from "../ui/widgets.js";
+import { button, loaded, select } from "../ui/widgets.js";
 
 /** @import { Resource } from "../lib/scope.js" */
 /** @typedef {{ start: string, partition: string, offset: string, time: string }} Selection */
@@ -167,14 +168,12 @@ export function messageBrowser(parent, name, topic, changes) {
       note += " from the latest offsets; start from Oldest to see every key";
     // The tail leaves gaps of its own: where it skips, and before old records that stay because they are expanded.
     gaps = gapsBefore(hasSkipped ? [] : items.slice(0, MAX_KEPT));
-    return [
-      unavailable.length > 0 && notice("warn", `${plural(unavailable.length, "partition")} could not be read.`),
-      table.draw(
-        items,
-        hasMore && button("Load following", () => load({ after: shown, keep: shown })),
-        items.length > 0 && note,
-      ),
-    ];
+    return table.drawPartial(
+      partitionGap(unavailable),
+      items,
+      hasMore && button("Load following", () => load({ after: shown, keep: shown })),
+      items.length > 0 && note,
+    );
   };
 
   const reload = () => isLive || selection.start !== "newest" || load({ keep: batch.data });

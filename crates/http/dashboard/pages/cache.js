@@ -3,6 +3,7 @@
 import { get, pathOf, query } from "../lib/api.js";
 import { h, withValue } from "../lib/dom.js";
 import { bytes, count, duration, plural, shortName } from "../lib/format.js";
+import { partitionGap } from "../lib/gaps.js";
 import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
 import { Scope } from "../lib/scope.js";
@@ -16,11 +17,13 @@ import { redisErrors } from "./redis-errors.js";
 import { fullName } from "./topic.js";
 
 /** @import { Resource } from "../lib/scope.js" */
-/** @typedef {{ items: Api.CacheKey[], next: string | null }} Listing */
+/** @typedef {Api.CacheKeys} Listing The pages read so far. */
 
 const LIMIT = 100;
 /** A rare prefix gives empty pages, so one load reads several. */
 const MAX_REQUESTS = 20;
+/** A page that meets an unavailable partition takes seconds, so a load also ends after this time. */
+const MAX_SCAN_MS = 10_000;
 const MAX_KEPT = 5000;
 
 /** @param {Api.CacheKey} entry */
@@ -34,15 +37,23 @@ const ttl = ({ ttl_ms }) => (ttl_ms === null ? muted("none") : duration(ttl_ms))
 async function scan(name, prefix, before, signal) {
   const found = new Map(before?.items.map((entry) => [keyLabel(entry), entry]));
   const wanted = found.size + LIMIT;
+  const unavailable = new Set(before?.unavailable_partitions);
+  const deadline = performance.now() + MAX_SCAN_MS;
   let next = before?.next ?? null;
   for (let requests = 0; requests < MAX_REQUESTS && found.size < wanted; requests++) {
-    /** @type {Listing} */
-    const page = await get(`${cachePath(name)}/keys${query({ prefix, cursor: next ?? "", limit: LIMIT })}`, signal);
+    const parameters = query({ prefix, cursor: next ?? "", limit: LIMIT, partial: "true" });
+    /** @type {Api.CacheKeys} */
+    const page = await get(`${cachePath(name)}/keys${parameters}`, signal);
+    page.unavailable_partitions.forEach((partition) => unavailable.add(partition));
     page.items.forEach((entry) => found.set(keyLabel(entry), entry));
     next = page.next;
-    if (!next) break;
+    if (!next || performance.now() > deadline) break;
   }
-  return { items: [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry), next };
+  return {
+    items: [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry),
+    next,
+    unavailable_partitions: [...unavailable].sort((a, b) => a - b),
+  };
 }
 
 /**
@@ -157,10 +168,10 @@ function keyBrowser(parent, name, refreshTotals) {
   });
 
   /** @param {Listing} shown */
-  const results = ({ items, next }) => {
+  const results = ({ items, next, unavailable_partitions: unavailable }) => {
     const rest = items.length < MAX_KEPT ? "; the scan is incomplete" : "; use a longer prefix to see others";
     const note = `${plural(items.length, "key")} loaded${next ? rest : ""}`;
-    return table.draw(items, undefined, (items.length > 0 || next) && note);
+    return table.drawPartial(partitionGap(unavailable), items, undefined, (items.length > 0 || next) && note);
   };
 
   load();
@@ -199,20 +210,22 @@ export function cachePage(scope, given) {
   const onPut = (changed) => (browser ? browser.update(changed) : totals.refresh());
 
   /** @param {Api.Cache} cache */
-  const content = (cache) => {
-    if (may.topic("subscribe", name)) browser ??= keyBrowser(scope, name, totals.refresh);
+  const summary = (cache) => {
+    const partitions = cache.partitions.length + (cache.unavailable_partitions?.length ?? 0);
     const policy = setting("eviction") === "evict_lru" ? "then evicts keys" : "then rejects writes";
     const limit = setting("max_bytes");
-    return [
-      tiles(
-        ["Keys", keyCount(cache)],
-        ["Size", cacheSize(cache), `in ${plural(cache.partitions.length, "partition")}`],
-        ["Limit per partition", limit === "none" ? "4GiB" : limit, limit && `${policy}; sooner if memory is low`],
-        ["Default TTL", setting("ttl_ms")],
-      ),
-      browser?.view() ?? h("div.card", empty("Keys are hidden", "Reading them needs a subscribe grant on this cache.")),
-    ];
+    return tiles(
+      ["Keys", keyCount(cache)],
+      ["Size", cacheSize(cache), `in ${plural(partitions, "partition")}`],
+      ["Limit per partition", limit === "none" ? "4GiB" : limit, limit && `${policy}; sooner if memory is low`],
+      ["Default TTL", setting("ttl_ms")],
+    );
   };
+
+  const keys = () =>
+    may.topic("subscribe", name)
+      ? (browser ??= keyBrowser(scope, name, totals.refresh)).view()
+      : h("div.card", empty("Keys are hidden", "Reading them needs a subscribe grant on this cache."));
 
   return () => [
     backLink("caches", "Caches"),
@@ -222,7 +235,9 @@ export function cachePage(scope, given) {
       topic.data && h("a.button", { href: href("topics", name) }, "Topic"),
       totals.data && may.topic("publish", name) && button("Put key", () => putEntry(name, onPut), { class: "primary" }),
     ),
-    loaded(totals, content),
+    loaded(totals, summary),
+    // The totals wait for unavailable partitions, and must not hold up the keys.
+    (totals.data || topic.data?.kind === "cache") && keys(),
     errors(),
   ];
 }

@@ -17,6 +17,7 @@ import {
 } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { pollTraffic } from "../lib/traffic.js";
+import { gapNotice } from "../ui/activity.js";
 import { confirm, perform } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButton } from "../ui/widgets.js";
@@ -61,7 +62,8 @@ const nodeDetails = (node) =>
   ]);
 
 /** @param {Api.Node} node @param {() => Promise<void>} refresh */
-function nodeAction({ id, intent, leads }, refresh) {
+function nodeAction({ id, intent, leads, unknown_leaders }, refresh) {
+  const led = unknown_leaders > 0 ? "all partitions that it leads" : plural(leads, "partition");
   /** @param {string} verb @param {string} outcome */
   const action = (verb, outcome) => () =>
     send("POST", `nodes/${id}/${verb}`)
@@ -73,8 +75,8 @@ function nodeAction({ id, intent, leads }, refresh) {
     confirm({
       title: `Drain node ${id}?`,
       text:
-        `It transfers the leadership of ${plural(leads, "partition")}, and accepts no new replicas until you ` +
-        "resume it. It keeps its data.",
+        `It transfers the leadership of ${led}, and accepts no new replicas until you resume it. ` +
+        "It keeps its data.",
       submit: "Drain",
       action: action("drain", `Draining node ${id}`),
     }),
@@ -198,11 +200,11 @@ export function clusterPage(scope) {
     cluster.data?.backup?.enabled && may.manageCluster() && (points ??= backupPoints(scope, cluster.refresh))(),
     card(
       "Disk and memory",
-      loaded(traffic, ({ counters }) => resourceRows.draw(counters)),
+      loaded(traffic, (all) => [gapNotice(all), resourceRows.draw(all.counters)]),
     ),
     card(
       "Load by shard",
-      loaded(traffic, ({ counters }) => shardRows.draw(counters)),
+      loaded(traffic, (all) => [gapNotice(all), shardRows.draw(all.counters)]),
     ),
     zones(traffic.data),
     card(

@@ -2,11 +2,12 @@
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, byteRate, bytes, compact, count, duration, plural } from "../lib/format.js";
+import { NONE, atLeast, byteRate, bytes, compact, count, duration, plural } from "../lib/format.js";
+import { nodeGap } from "../lib/gaps.js";
 import { may } from "../lib/identity.js";
 import { confirm } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { facts, loaded, muted, notice, pageHeader, rowButton, select } from "../ui/widgets.js";
+import { facts, loaded, muted, pageHeader, rowButton, select } from "../ui/widgets.js";
 
 /** @import { Scope } from "../lib/scope.js" */
 /** @typedef {"requests" | "received_bytes" | "sent_bytes"} Total */
@@ -102,6 +103,12 @@ const close = ({ id, address, node, subscriptions }, refresh) =>
     },
   });
 
+/** @param {Api.Connections} connections */
+function totalNote({ items, total, unavailable_nodes: silent }) {
+  const all = atLeast(total, silent.length > 0, (value) => plural(value ?? 0, "connection"));
+  return total > items.length ? `${all}, of which ${count(items.length)} are listed` : all;
+}
+
 /** @param {Scope} scope */
 export function connectionsPage(scope) {
   /** @type {Map<string, Row>} */
@@ -147,17 +154,16 @@ export function connectionsPage(scope) {
   });
   return () => [
     pageHeader("Connections", "A forwarded client appears on its gateway, and on each leader that it uses."),
-    loaded(connections, ({ items, total, unavailable_nodes: silent }) => [
-      silent.length > 0 &&
-        notice("warn", `No response from ${silent.length === 1 ? "node" : "nodes"} ${silent.join(", ")}.`),
+    loaded(connections, (all) =>
       h(
         "div.card",
-        table.draw(
-          items.filter((one) => !kind || kindOf(one) === kind),
+        table.drawPartial(
+          nodeGap(all.unavailable_nodes),
+          all.items.filter((one) => !kind || kindOf(one) === kind),
           select("Show", KINDS, kind, (value) => (kind = value)),
-          `${plural(total, "connection")}${total > items.length ? `, of which ${count(items.length)} are listed` : ""}`,
+          totalNote(all),
         ),
       ),
-    ]),
+    ),
   ];
 }

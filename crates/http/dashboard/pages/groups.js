@@ -3,6 +3,7 @@
 import { get, nameParts, pathOf, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, atLeast, compact, count, duration, plural, shortName } from "../lib/format.js";
+import { coordinatorGap } from "../lib/gaps.js";
 import { may } from "../lib/identity.js";
 import { MIN_TREND, describeGroup, topicsOf } from "../lib/lag.js";
 import { href } from "../lib/route.js";
@@ -61,11 +62,6 @@ const stateBadge = ({ state }) => badge(state, STATES[state]);
 const some = (names) =>
   chips(names.length > MAX_NAMED ? [...names.slice(0, MAX_NAMED), `+${count(names.length - MAX_NAMED)}`] : names);
 
-/** Says that a listing of groups is incomplete. @param {number[]} [unavailable] */
-export const coordinatorNotice = (unavailable = []) =>
-  unavailable.length > 0 &&
-  notice("warn", `Groups may be missing: ${plural(unavailable.length, "group coordinator")} did not respond.`);
-
 /** @param {Scope} scope */
 export function groupsPage(scope) {
   /** @type {Resource<Api.Groups>} */
@@ -107,10 +103,9 @@ export function groupsPage(scope) {
   });
   return () => [
     pageHeader("Consumer groups", "Lag is the number of records after a group's committed offsets."),
-    coordinatorNotice(groups.data?.unavailable_coordinators),
     h(
       "div.card",
-      loaded(groups, ({ items }) => table.draw(items)),
+      loaded(groups, (all) => table.drawPartial(coordinatorGap(all), all.items)),
     ),
   ];
 }

@@ -35,6 +35,8 @@ export function consumersTab(scope, path, topic) {
   const consumers = scope.poll(3000, (signal) => get(`${path}/consumers${query({ partition })}`, signal));
   const choose = (/** @type {string} */ chosen) => {
     partition = chosen;
+    // Otherwise an unavailable partition would show the consumers of the previous one.
+    Object.assign(consumers, { data: undefined, error: undefined });
     consumers.refresh();
   };
   /** @type {Table<Row>} */

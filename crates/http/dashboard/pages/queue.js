@@ -3,6 +3,7 @@
 import { get, pathOf, query, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, count, duration, plural, shortName } from "../lib/format.js";
+import { messageGap, partitionGap } from "../lib/gaps.js";
 import { may } from "../lib/identity.js";
 import { currentRoute, href, hrefWith } from "../lib/route.js";
 import { activityTab } from "../ui/activity.js";
@@ -44,7 +45,7 @@ import { fullName, loadTopic } from "./topic.js";
  * @property {() => boolean} [showsOtherRows] Whether the open tab lists something other than what a purge removes.
  */
 
-const PEEK = query({ limit: 100, ...PRESENTATION });
+const PEEK = query({ limit: 100, partial: "true", ...PRESENTATION });
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
 const STATES = { ready: "good", leased: "info", blocked: "warn", dead: "bad" };
 
@@ -86,7 +87,9 @@ function messagesTab(scope, queue) {
   return () =>
     h(
       "div.card",
-      loaded(messages, (all) => table.draw(all.items, button("Refresh", messages.refresh), peekNote(all))),
+      loaded(messages, (all) =>
+        table.drawPartial(messageGap(all), all.items, button("Refresh", messages.refresh), peekNote(all)),
+      ),
     );
 }
 
@@ -137,7 +140,8 @@ function deadLettersTab(scope, queue) {
     h(
       "div.card",
       loaded(letters, (all) =>
-        table.draw(
+        table.drawPartial(
+          messageGap(all),
           all.items,
           [
             button("Refresh", letters.refresh),
@@ -163,10 +167,11 @@ function settingsTab({ name, path, topic, group }) {
     refresh: group.refresh,
   });
   return () =>
+    group.data &&
     h(
       "div.card",
       table.draw(
-        Object.entries(group.data?.settings ?? {}).map(([setting, value]) => {
+        Object.entries(group.data.settings).map(([setting, value]) => {
           const { allowed = "", description = "" } = topic.data?.settings.find((one) => one.name === setting) ?? {};
           return {
             name: setting,
@@ -182,10 +187,16 @@ function settingsTab({ name, path, topic, group }) {
     );
 }
 
+/** What a purge removes. @param {Api.WorkCounts} counts */
+function purgeExtent({ ready, delayed, leased, blocked, dead, unavailable_partitions: unavailable }) {
+  const total = ready + delayed + leased + blocked + dead;
+  if (unavailable.length === 0) return [h("strong", plural(total, "unsettled message")), ` (${count(leased)} leased)`];
+  return h("strong", total ? `at least ${plural(total, "unsettled message")}` : "an unknown number of messages");
+}
+
 /** @param {Queue} queue @param {Api.WorkGroupDescription} group */
 function confirmPurge({ name, path, changes, showsOtherRows }, { name: group, counts }) {
-  const { ready, delayed, leased, blocked, dead, unavailable_partitions: unavailable } = counts;
-  const total = plural(ready + delayed + leased + blocked + dead, "unsettled message");
+  const gap = partitionGap(counts.unavailable_partitions);
   openDialog({
     title: `Purge ${shortName(name)}?`,
     submit: "Purge",
@@ -194,10 +205,11 @@ function confirmPurge({ name, path, changes, showsOtherRows }, { name: group, co
       h(
         "p",
         "This removes ",
-        h("strong", unavailable.length ? `at least ${total}` : total),
-        ` (${count(leased)} leased) from the work group ${shortName(group)}, and any that arrive before you confirm. `,
+        purgeExtent(counts),
+        ` from the work group ${shortName(group)}, and any that arrive before you confirm. `,
         "It cannot be undone.",
       ),
+      gap && notice("warn", `The count is incomplete: ${gap}. The purge stops at a partition that is unavailable.`),
       showsOtherRows?.() &&
         field("all", "Purge the whole work group, regardless of the rows shown", { type: "checkbox", required: true }),
     ],
@@ -253,6 +265,18 @@ const countTiles = (counts) =>
     ["Dropped", workFigure(counts, counts.dropped), "in total"],
   );
 
+/** @param {Api.WorkGroupDescription} group */
+function groupSummary({ counts }) {
+  const { dead_letter_error: error, unavailable_partitions: unavailable, waiting } = counts;
+  return [
+    error && notice("bad", `Dead messages cannot be published: ${error}`),
+    unavailable.length > 0 &&
+      notice("warn", `The counts leave out ${plural(unavailable.length, "unavailable partition")}.`),
+    countTiles(counts),
+    waiting.length > 0 && notice("info", `Why messages wait: ${waiting.join("; ")}.`),
+  ];
+}
+
 /** @typedef {(scope: Scope, topic: Api.Topic) => View} TopicTab */
 
 /** Starts a tab once the topic has loaded. @param {Queue} queue @param {TopicTab} start */
@@ -284,23 +308,19 @@ function groupView(scope, shared, picker) {
     ["policies", "Policies", withQueue(queue, queuePoliciesTab)],
     ["settings", "Settings", () => settingsTab(queue)],
   ]);
-  return () =>
-    loaded(queue.group, (group) => {
-      const { dead_letter_error: error, unavailable_partitions: unavailable, waiting } = group.counts;
-      return [
-        h(
-          "div.toolbar.bare",
-          h("div.actions", picker(), queueBadge(group)),
-          h("div.actions", may.topic("manage", queue.name) && groupActions(queue, group)),
-        ),
-        error && notice("bad", `Dead messages cannot be published: ${error}`),
-        unavailable.length > 0 &&
-          notice("warn", `The counts leave out ${plural(unavailable.length, "unavailable partition")}.`),
-        countTiles(group.counts),
-        waiting.length > 0 && notice("info", `Why messages wait: ${waiting.join("; ")}.`),
-        views(),
-      ];
-    });
+  // The tabs do not wait for the counts, which fail if a queue's only partition is unavailable.
+  return () => {
+    const { data: group } = queue.group;
+    return [
+      h(
+        "div.toolbar.bare",
+        h("div.actions", picker(), group && queueBadge(group)),
+        h("div.actions", group && may.topic("manage", queue.name) && groupActions(queue, group)),
+      ),
+      h("div.stack", loaded(queue.group, groupSummary)),
+      views(),
+    ];
+  };
 }
 
 /** @param {Scope} scope @param {string} given */

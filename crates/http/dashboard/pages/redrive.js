@@ -3,8 +3,10 @@
 import { get, pathOf, query, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count, plural, shortName } from "../lib/format.js";
+import { messageGap } from "../lib/gaps.js";
 import { confirm, field, fieldRow, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { recordKey } from "../ui/record.js";
+import { notice } from "../ui/widgets.js";
 
 /** @typedef {{ reason?: string, group?: string, max: number }} Selection */
 /** @typedef {{ letters: Api.Message[], isLowerBound?: boolean, selection: Selection }} Plan */
@@ -59,7 +61,9 @@ export const redriveOne = (topic, letter, onChange) =>
 function plan(shown, all, { reason, group = "", max, hidden }) {
   const only = { reason: reason || undefined, group: group.trim() || undefined, max: Number(max) || MAX_REDRIVEN };
   const letters = select(hidden ? all.items : shown, only);
-  if (hidden && all.more && letters.length < only.max) return { letters, isLowerBound: true, selection: only };
+  // A selection without positions would also move the letters of a partition that has returned since the preview.
+  const isOpenEnded = hidden && all.more && !messageGap(all);
+  if (isOpenEnded && letters.length < only.max) return { letters, isLowerBound: true, selection: only };
   return { letters, selection: { max: letters.length } };
 }
 
@@ -74,16 +78,18 @@ function summary({ letters, isLowerBound, selection }, topic) {
 export function redrive(topic, rows, onChange) {
   const path = `${pathOf("topics", topic)}/dead-letters`;
   /** @returns {Promise<Api.Messages>} */
-  const list = () => get(path + query({ limit: MAX_COUNTED, max_value_bytes: 0 }));
+  const list = () => get(path + query({ limit: MAX_COUNTED, max_value_bytes: 0, partial: "true" }));
   return loadThenOpen(list, (all) => {
     const keys = new Set(rows.map(identify));
     const shown = all.items.filter((one) => keys.has(identify(one)));
-    const total = `${count(all.items.length)}${all.more ? " or more" : ""}`;
+    const gap = messageGap(all);
+    const total = `${count(all.items.length)}${all.more || gap ? " or more" : ""}`;
     openDialog({
       title: "Redrive dead letters",
       submit: "Redrive",
       content: (values) => [
         summary(plan(shown, all, values), topic),
+        gap && notice("warn", `This leaves out an unknown number of dead letters: ${gap}.`),
         (all.more || shown.length < all.items.length) &&
           field("hidden", `Include hidden ones: the list shows ${count(shown.length)} of ${total}`, {
             type: "checkbox",

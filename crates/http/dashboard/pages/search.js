@@ -3,6 +3,7 @@
 import { get, pathOf, query } from "../lib/api.js";
 import { h, redraw } from "../lib/dom.js";
 import { bytes, count, plural, sentence } from "../lib/format.js";
+import { partitionGap } from "../lib/gaps.js";
 import { Scope, asError } from "../lib/scope.js";
 import { field, valuesOf } from "../ui/dialog.js";
 import { PRESENTATION, recordTable } from "../ui/record.js";
@@ -18,7 +19,9 @@ class Search {
   items = [];
   /** Null at the end. @type {string | null} */
   next = "";
-  totals = { searched: 0, remaining: 0, scannedBytes: 0, unreadable: 0, unavailable: 0 };
+  totals = { searched: 0, remaining: 0, scannedBytes: 0, unreadable: 0 };
+  /** The partitions that the search has left out. @type {number[]} */
+  unavailable = [];
   error = "";
   /** Set while it runs. @type {Scope | undefined} */
   scope;
@@ -63,7 +66,7 @@ class Search {
     totals.searched += page.searched_records;
     totals.scannedBytes += page.scanned_bytes;
     totals.unreadable += page.unreadable_records;
-    totals.unavailable += page.unavailable_partitions.length;
+    this.unavailable = [...this.unavailable, ...page.unavailable_partitions].sort((a, b) => a - b);
     redraw();
   }
 }
@@ -73,7 +76,8 @@ function progress(search, scope) {
   const { searched, remaining, scannedBytes } = search.totals;
   const [found, isDone] = [search.items.length, search.next === null];
   const state = search.scope ? "Searching" : isDone ? "Finished" : "Stopped";
-  const extent = `${count(searched)} of ${plural(searched + remaining, "record")} (${bytes(scannedBytes)} read)`;
+  const records = plural(searched + remaining, search.unavailable.length ? "available record" : "record");
+  const extent = `${count(searched)} of ${records} (${bytes(scannedBytes)} read)`;
   const resume = () => search.resume(scope);
   return h(
     "div.toolbar.progress",
@@ -100,13 +104,13 @@ export function searchTab(scope, topic) {
   };
   /** @param {Search} own */
   const results = (own) => {
-    const { unavailable, unreadable } = own.totals;
+    const { unreadable } = own.totals;
+    const gap = partitionGap(own.unavailable);
     return [
       progress(own, scope),
       own.error && notice("bad", own.error),
-      unavailable > 0 && notice("warn", `${plural(unavailable, "partition")} could not be searched.`),
       unreadable > 0 && notice("warn", `${plural(unreadable, "record")} could not be decoded.`),
-      (own.items.length > 0 || own.next === null) && table.draw(own.items),
+      (own.items.length > 0 || own.next === null || gap) && table.drawPartial(gap, own.items),
     ];
   };
   return () =>

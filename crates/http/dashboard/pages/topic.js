@@ -34,8 +34,10 @@ const replicaList = ({ replicas, in_sync, leader }) =>
   h(
     "span.chips.nowrap",
     replicas.map((node) => {
-      const isBehind = !in_sync.includes(node);
-      const role = node === leader ? "leader" : isBehind ? "out of sync" : "in sync";
+      // Only a leader knows which replicas are in sync.
+      const isBehind = leader !== null && !in_sync.includes(node);
+      const state = leader === null ? "state unknown" : isBehind ? "out of sync" : "in sync";
+      const role = node === leader ? "leader" : state;
       return h(
         "span.replica",
         { class: node === leader ? "leader" : isBehind && "behind", title: `Node ${node}: ${role}` },
@@ -144,6 +146,7 @@ async function describeContents(topic) {
   try {
     if (kind === "cache") return plural((await read("cache")).keys, "key");
     const all = totals({ ...topic, partitions: (await read("partitions")).items });
+    if (all.unavailable && !all.records) return "an unknown number of records";
     if (all.unavailable && all.isUpperBound) return `at least ${bytes(all.bytes)} of records`;
     const bound = all.unavailable ? "at least " : all.isUpperBound ? "at most " : "";
     return `${bound}${plural(all.records, "record")} (${bytes(all.bytes)})`;

@@ -6,7 +6,7 @@ import { count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { confirm } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { badge, chips, facts, loaded, notice, pageHeader, rowButton } from "../ui/widgets.js";
+import { badge, chips, facts, loaded, pageHeader, rowButton } from "../ui/widgets.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
@@ -78,10 +78,9 @@ export function transactionsPage(scope) {
   });
   return () => [
     pageHeader("Transactions", "Readers of a partition wait at its oldest open Kafka transaction."),
-    loaded(list, ({ items, unchecked }) => [
-      unchecked.length > 0 &&
-        notice("warn", `Transactions may be missing. These could not be checked: ${names(unchecked).join(", ")}.`),
-      h("div.card", table.draw(items)),
-    ]),
+    loaded(list, ({ items, unchecked }) => {
+      const gap = unchecked.length ? `${names(unchecked).join(", ")} could not be checked` : undefined;
+      return h("div.card", table.drawPartial(gap, items));
+    }),
   ];
 }

@@ -1,9 +1,9 @@
 // Tables with search, sorting, pages and expandable rows. Only one page is ever in the document.
 
 import { h, withValue } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, sentence } from "../lib/format.js";
 import { relabel } from "../lib/names.js";
-import { button, empty } from "./widgets.js";
+import { button, empty, notice } from "./widgets.js";
 
 /** @import { Child } from "../lib/dom.js" */
 
@@ -50,7 +50,24 @@ export class Table {
 
   /** @param {T[]} all @param {Child} [tools] Controls beside the search box. @param {Child} [note] For the footer. */
   draw(all, tools, note) {
-    const { noun, search, searchHint, hint, onShow, pageSize = 25 } = this.#options;
+    return this.#table(all, empty(`No ${this.#options.noun}`, this.#options.hint), tools, note);
+  }
+
+  /**
+   * Draws a listing that may be incomplete. With a gap, it says what is missing, and never that there are no rows.
+   * @param {import("../lib/gaps.js").Gap} gap @param {T[]} all @param {Child} [tools] @param {Child} [note]
+   */
+  drawPartial(gap, all, tools, note) {
+    const { noun } = this.#options;
+    return [
+      gap && notice("warn", `${sentence(noun)} may be missing: ${gap}.`),
+      gap ? this.#table(all, empty(`The ${noun} are unknown`), tools, note) : this.draw(all, tools, note),
+    ];
+  }
+
+  /** @param {T[]} all @param {Child} placeholder Shown without rows. @param {Child} tools @param {Child} note */
+  #table(all, placeholder, tools, note) {
+    const { noun, search, searchHint, onShow, pageSize = 25 } = this.#options;
     const rows = this.matching(all);
     this.page = Math.max(0, Math.min(this.page, Math.ceil(rows.length / pageSize) - 1));
     const start = this.page * pageSize;
@@ -69,7 +86,7 @@ export class Table {
           h("div.actions", tools),
         ),
       shown.length > 0 && this.#grid(shown),
-      shown.length === 0 && (all.length ? empty(noMatch, searchHint) : empty(`No ${noun}`, hint)),
+      shown.length === 0 && (all.length ? empty(noMatch, searchHint) : placeholder),
       (rows.length > pageSize || note) &&
         h(
           "footer",
