@@ -5,7 +5,8 @@ use std::env;
 
 fn main() {
     println!("cargo::rerun-if-changed=lua");
-    let flags = env::var("CFLAGS").unwrap_or_default() + " -Ilua -DLUA_USER_H=<whole_string_hash.h>";
+    // On arm64, a fused multiply-add would give `%` other results for large numbers than on x86-64.
+    let flags = env::var("CFLAGS").unwrap_or_default() + " -Ilua -DLUA_USER_H=<whole_string_hash.h> -ffp-contract=off";
     // SAFETY: this process has no other thread.
     unsafe { env::set_var("CFLAGS", flags) };
     let lua = lua_src::Build::new().build(lua_src::Lua51);
