@@ -56,9 +56,11 @@ impl DeadLetters {
         }
         let mut refusal = None;
         for (topic, name) in queues {
-            let first = async { self.open(&topic, DEFAULT_GROUP).await?.1.next().await }.await;
+            let holder = self.source.client.work_groups(&topic);
+            let first = async { holder.await?.peek_available(DEFAULT_GROUP).await?.next().await }.await;
             match first {
-                Ok(_) => {
+                // An unavailable queue may hold letters. It fails only the requests that need it.
+                Ok(_) | Err(ClientError::Unavailable { .. }) => {
                     self.topics.insert(topic.clone());
                     self.routed.insert(topic, name);
                 }
@@ -101,12 +103,12 @@ impl DeadLetters {
             return Err(ClientError::InvalidArgument(problem));
         }
         if self.routed.len() > 1 {
-            self.check_unambiguous(&selection.group).await?;
+            self.check_unambiguous(selection).await?;
         }
         // All ends are fixed first, so that a message that dies again at once is not moved twice.
         let (mut opened, mut missing) = (Vec::new(), None);
         for topic in &self.topics {
-            match self.open(topic, &selection.group).await {
+            match self.open(topic, selection).await {
                 Err(error) if is_missing(&error) => missing = Some(error),
                 result => opened.push(result?),
             }
@@ -126,15 +128,15 @@ impl DeadLetters {
 
     /// Like [`redrive`](Self::redrive), for the letters in one of the [`topics`](Self::topics).
     pub async fn redrive_from(&self, topic: &str, selection: &Redrive) -> Result<RedriveReport, ClientError> {
-        let (holder, peek) = self.open(topic, &selection.group).await?;
+        let (holder, peek) = self.open(topic, selection).await?;
         redrive::run(&holder, peek, selection, Some(self)).await
     }
 
     /// A second queue with the same letter may be an audit trail, which must keep it.
-    async fn check_unambiguous(&self, group: &str) -> Result<(), ClientError> {
+    async fn check_unambiguous(&self, selection: &Redrive) -> Result<(), ClientError> {
         let mut holders = BTreeMap::new();
         for (topic, name) in &self.routed {
-            let (_, mut peek) = match self.open(topic, group).await {
+            let (_, mut peek) = match self.open(topic, selection).await {
                 Err(error) if is_missing(&error) => continue,
                 result => result?,
             };
@@ -155,9 +157,9 @@ impl DeadLetters {
         Ok(())
     }
 
-    async fn open(&self, topic: &str, group: &str) -> Result<(WorkGroups, Peek), ClientError> {
+    async fn open(&self, topic: &str, selection: &Redrive) -> Result<(WorkGroups, Peek), ClientError> {
         let holder = self.source.client.work_groups(topic).await?;
-        let peek = holder.peek(group).await?;
+        let peek = holder.candidates(selection).await?;
         Ok((holder, peek))
     }
 }

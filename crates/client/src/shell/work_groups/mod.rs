@@ -98,13 +98,17 @@ impl WorkGroups {
     }
 
     async fn count(&self, group: String, seals: bool) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
-        let (topic_id, mut partitions) = (self.client.id_of(&self.topic)?, Vec::new());
+        let mut partitions = Vec::new();
         for partition in 0..self.topic.partitions {
-            let describe =
-                proto::DescribeWork { topic_id, partition, group: group.clone(), seals, ..Default::default() };
-            partitions.push(self.client.call(&describe, Resend::Safe).await?);
+            partitions.push(self.describe(group.clone(), partition, seals).await?);
         }
         Ok(partitions)
+    }
+
+    async fn describe(&self, group: String, partition: u32, seals: bool) -> Result<proto::DescribeWorkOk, ClientError> {
+        let topic_id = self.client.id_of(&self.topic)?;
+        let describe = proto::DescribeWork { topic_id, partition, group, seals, ..Default::default() };
+        self.client.call(&describe, Resend::Safe).await
     }
 
     /// Deletes the queue unless this group has an unsettled message, and returns whether it did. In a cluster that has finalized 0.5.0,
@@ -166,7 +170,15 @@ impl WorkGroups {
     /// A message is removed only after it has been republished, so an interrupted redrive loses none. Repeating it
     /// within the source's `dedup_window_ms` duplicates none.
     pub async fn redrive(&self, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
-        redrive::run(self, self.peek(&redrive.group).await?, redrive, None).await
+        redrive::run(self, self.candidates(redrive).await?, redrive, None).await
+    }
+
+    /// The messages that a redrive examines.
+    async fn candidates(&self, redrive: &Redrive) -> Result<Peek, ClientError> {
+        match &redrive.messages {
+            Some(chosen) => Peek::of_chosen(self.clone(), &redrive.group, chosen.clone()).await,
+            None => self.peek(&redrive.group).await,
+        }
     }
 
     /// Locates this topic's own dead letters: in the dead-letter topics of its groups, and in the queues behind its

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
 use lockgate_wire::{Offset, proto};
 
-use super::WorkGroups;
+use super::{WorkGroups, checked};
 use crate::core::Resend;
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
@@ -63,14 +63,24 @@ impl Peek {
         Self { unavailable: stats.unavailable, ..Self::new(groups, group, &all) }
     }
 
+    /// Leaves out all other messages, and so needs only the partitions of these to be available.
+    pub(super) async fn of_chosen(
+        groups: WorkGroups,
+        group: &str,
+        chosen: BTreeSet<(u32, Offset)>,
+    ) -> Result<Self, ClientError> {
+        let mut stats = vec![proto::DescribeWorkOk::default(); groups.topic.partitions as usize];
+        for (partition, stats) in (0..).zip(&mut stats) {
+            if chosen.range((partition, Offset(0))..(partition + 1, Offset(0))).next().is_some() {
+                *stats = groups.describe(checked(group)?, partition, false).await?;
+            }
+        }
+        Ok(Self { chosen: Some(chosen), ..Self::new(groups, group, &stats) })
+    }
+
     /// The partitions that [`WorkGroups::peek_available`] has left out, in ascending order.
     pub fn unavailable_partitions(&self) -> &[u32] {
         &self.unavailable
-    }
-
-    /// Leaves out all messages but these.
-    pub(super) fn restrict(&mut self, chosen: BTreeSet<(u32, Offset)>) {
-        self.chosen = Some(chosen);
     }
 
     /// Returns the next message, or `None` at the end. Cancel-safe, and can be called again after an error.

@@ -85,7 +85,6 @@ pub(super) async fn run(
     let (sources, selected, report) = Default::default();
     let mut mover = Mover { dead_letters, group: &redrive.group, sources, partition: 0, selected, pending: 0, report };
     let (holder, max) = (dead_letters.topic.name.as_str(), redrive.max.unwrap_or(u64::MAX));
-    redrive.messages.iter().for_each(|chosen| peek.restrict(chosen.clone()));
     while mover.report.redriven < max
         && let Some(message) = peek.next().await?
     {
@@ -164,8 +163,9 @@ impl Mover<'_> {
         let client = &self.dead_letters.client;
         let groups = WorkGroups::new(client.clone(), source.clone()).list().await?;
         let groups: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
-        let (mut peek, mut moved) = (self.dead_letters.peek(self.group).await?, 0);
-        peek.restrict(offsets.iter().map(|offset| (self.partition, Offset(*offset))).collect());
+        let chosen = offsets.iter().map(|offset| (self.partition, Offset(*offset))).collect();
+        let mut peek = Peek::of_chosen(self.dead_letters.clone(), self.group, chosen).await?;
+        let mut moved = 0;
         while let Some(letter) = peek.next().await? {
             let (offset, mut batch) = (letter.record.offset.0, BatchBuilder::new(Codec::None));
             let message = revive(&stored(letter.record), &groups, source.max_batch_bytes as usize, None);
