@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::ClientError;
 
-/// How long a listing waits for the first partition, and then for the others. It covers a leader election.
+/// How long a listing waits for the other partitions after the first has responded. It covers a leader election.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The results of the partitions that responded within 5 s of the first. If none responds in 5 s, all are unavailable.
+/// The results of the partitions that responded within 5 s of the first. If none responds, the listing fails instead.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Partial<T> {
@@ -33,16 +33,19 @@ where
         pending.spawn(async move { (partition, response.await) });
     }
     let mut available = BTreeMap::new();
-    let mut deadline = Instant::now() + GRACE;
-    while let Ok(Some(joined)) = timeout_at(deadline, pending.join_next()).await {
+    let mut deadline: Option<Instant> = None;
+    loop {
+        let next = match deadline {
+            Some(deadline) => timeout_at(deadline, pending.join_next()).await.ok().flatten(),
+            None => pending.join_next().await,
+        };
+        let Some(joined) = next else { break };
         match joined.map_err(|_| ClientError::Closed)? {
             (partition, Ok(result)) => {
-                if available.is_empty() {
-                    deadline = Instant::now() + GRACE;
-                }
                 available.insert(partition, result);
+                deadline = deadline.or_else(|| Some(Instant::now() + GRACE));
             }
-            (_, Err(ClientError::Unavailable { .. })) => {}
+            (_, Err(ClientError::Unavailable { .. })) if !available.is_empty() => {}
             (_, Err(error)) => return Err(error),
         }
     }

@@ -6,7 +6,7 @@ use axum::Json;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use lockgate_catalog::access::quota::Quota;
-use lockgate_client::{Cache, CacheEntry, CacheValue, Condition, ElementCursor, KeyCursor, PutOptions};
+use lockgate_client::{Cache, CacheEntry, CacheStats, CacheValue, Condition, ElementCursor, KeyCursor, PutOptions};
 use lockgate_wire::elements::format_score;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{CacheEventKind, ValueType, WatchCacheOk};
@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::quotas::{check_rate, check_rate_for};
-use super::reading::{PARTITION_TIMEOUT, unless_unavailable};
+use super::reading::{PARTITION_TIMEOUT, if_any_responded, unless_unavailable};
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::body_memory::BodyMemory;
@@ -314,6 +314,14 @@ fn invalid_position(text: &str) -> ApiError {
     ApiError::invalid(format!("invalid position `{}`; use the `next` of the previous response", shown(text)))
 }
 
+/// The totals of the partitions that respond, and the numbers of the others.
+async fn available_stats(cache: &Cache) -> Result<(Vec<CacheStats>, Vec<u32>)> {
+    Ok(match if_any_responded(cache.available_stats().await)? {
+        Some(stats) => (stats.available.into_values().collect(), stats.unavailable),
+        None => (Vec::new(), (0..cache.topic().partitions).collect()),
+    })
+}
+
 /// Count a cache's keys and bytes
 #[utoipa::path(get, path = in_topic!("/cache"), params(TopicPath, Counting),
     responses((status = 200, description = "In total and per partition.", body = CacheTotals)))]
@@ -324,8 +332,7 @@ async fn describe_cache(
 ) -> Result<Json<CacheTotals>> {
     let cache = session.cache(&path.name()).await?;
     let (all, unavailable_partitions) = if counting.partial == Some(true) {
-        let stats = cache.available_stats().await?;
-        (stats.available.into_values().collect(), stats.unavailable)
+        available_stats(&cache).await?
     } else {
         (cache.stats().await?, Vec::new())
     };
@@ -356,7 +363,7 @@ async fn list_cache_keys(
     let (page, unavailable_partitions) = match whole {
         Some(page) => (page, Vec::new()),
         None => {
-            let unavailable = cache.available_stats().await?.unavailable;
+            let (_, unavailable) = available_stats(&cache).await?;
             (cache.keys_except(&prefix, from, limit, &unavailable).await?, unavailable)
         }
     };

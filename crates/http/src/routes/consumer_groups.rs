@@ -3,10 +3,11 @@
 use axum::Json;
 use axum::http::StatusCode;
 use lockgate_client::{GroupDescription, Reset, TopicPartition};
+use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC};
 use lockgate_wire::proto;
 use utoipa_axum::routes;
 
-use super::reading::parse_start;
+use super::reading::{if_any_responded, parse_start};
 use super::{GroupPath, Routes};
 use crate::error::Result;
 use crate::extract::{Body, Path, Query};
@@ -107,14 +108,22 @@ parameters! {
     }
 }
 
+/// The groups of the coordinators that respond, and the numbers of the other coordinators.
+async fn available_groups(session: &Session) -> Result<(Vec<proto::GroupSummary>, Vec<u32>)> {
+    if let Some(list) = if_any_responded(session.groups().list_available().await)? {
+        return Ok((list.items, list.unavailable_coordinators));
+    }
+    let coordinators = session.api.view()?.topic_by_name(GROUPS_TOPIC).map(|topic| topic.partitions.len() as u32);
+    Ok((Vec::new(), (0..coordinators.unwrap_or(GROUPS_PARTITIONS)).collect()))
+}
+
 /// List the consumer groups that the caller can see
 #[utoipa::path(get, path = "/v1/groups", params(GroupFilter),
     responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
 async fn list_consumer_groups(session: Session, Query(filter): Query<GroupFilter>) -> Result<Json<ConsumerGroups>> {
     session.admin().refresh_metadata().await?;
     let (mut groups, unavailable_coordinators) = if filter.partial == Some(true) {
-        let list = session.groups().list_available().await?;
-        (list.items, list.unavailable_coordinators)
+        available_groups(&session).await?
     } else {
         (session.groups().list().await?, Vec::new())
     };

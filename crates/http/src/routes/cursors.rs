@@ -72,7 +72,8 @@ async fn list_cursors(
             _ => (partition, listing.await.map(Some)),
         }
     });
-    let mut listings = listings.buffered(CONCURRENCY);
+    // A partial listing asks all at once, so that the unavailable partitions share one timeout.
+    let mut listings = listings.buffer_unordered(if partial == Some(true) { usize::MAX } else { CONCURRENCY });
     let mut items = Vec::new();
     let mut unavailable_partitions = Vec::new();
     while let Some((partition, listed)) = listings.next().await {
@@ -92,6 +93,8 @@ async fn list_cursors(
             });
         }
     }
+    items.sort_by_key(|cursor| cursor.partition);
+    unavailable_partitions.sort_unstable();
     Ok(Json(Cursors { items, unavailable_partitions }))
 }
 

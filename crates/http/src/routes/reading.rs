@@ -134,6 +134,14 @@ pub(super) async fn unless_unavailable<T>(
     }
 }
 
+/// The result of one of the client's partial listings, which fail if no partition responds. `None`: none did.
+pub(super) fn if_any_responded<T>(listing: std::result::Result<T, ClientError>) -> Result<Option<T>> {
+    match listing {
+        Err(ClientError::Unavailable { .. }) => Ok(None),
+        listing => Ok(Some(listing?)),
+    }
+}
+
 /// Fetch records
 ///
 /// To follow a topic, repeat the request with `positions` set to the response's `next`, and a `wait_ms`.

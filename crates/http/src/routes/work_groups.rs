@@ -12,7 +12,7 @@ use lockgate_wire::{ErrorKind, Offset, proto};
 use utoipa_axum::routes;
 
 use super::quotas::check_rate;
-use super::reading::{CONCURRENCY, if_available};
+use super::reading::{CONCURRENCY, if_any_responded, if_available};
 use super::record::{MAX_RESPONSE_BYTES, Presentation, Record};
 use super::{GroupPath, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
@@ -300,9 +300,15 @@ pub(super) async fn peek(
 ) -> Result<Messages> {
     let limit = bounded("limit", query.limit.unwrap_or(100), 1..=PAGE)? as usize;
     let groups = session.work_groups(topic).await?;
-    let mut peek =
-        if query.partial == Some(true) { groups.peek_available(group).await? } else { groups.peek(group).await? };
+    let peek = match query.partial {
+        Some(true) => if_any_responded(groups.peek_available(group).await)?,
+        _ => Some(groups.peek(group).await?),
+    };
     let mut unavailable_partitions = BTreeMap::new();
+    let Some(mut peek) = peek else {
+        unavailable_partitions.insert(groups.topic().name.clone(), (0..groups.topic().partitions).collect());
+        return Ok(Messages { items: Vec::new(), more: false, unavailable_partitions });
+    };
     if !peek.unavailable_partitions().is_empty() {
         unavailable_partitions.insert(groups.topic().name.clone(), peek.unavailable_partitions().to_vec());
     }

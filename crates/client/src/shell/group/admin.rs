@@ -144,10 +144,10 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Like [`list`](Self::list), without the groups whose coordinator does not respond within about 5 s.
+    /// Like [`list`](Self::list), without the groups whose coordinator does not respond within 5 s of the first.
     ///
     /// # Errors
-    /// [`ClientError::Unavailable`] if no broker responds.
+    /// [`ClientError::Unavailable`] if no coordinator responds.
     pub async fn list_available(&self) -> Result<GroupList, ClientError> {
         let Some(topic) = coordinator::groups_topic(&self.client).await? else { return Ok(GroupList::default()) };
         let topic_id = topic.id.0;
