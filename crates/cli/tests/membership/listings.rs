@@ -96,6 +96,26 @@ fn messages_and_cursors_of_the_available_partitions_are_listed() {
 }
 
 #[test]
+fn a_chosen_dead_letter_needs_only_its_own_partition() {
+    let mut members = Members::of(3);
+    members.run("topic create dead --kind queue --partitions 3 --replicas 1");
+    members.run("topic create jobs --kind queue --replicas 3 --set dead_letter=dead");
+    members.settle();
+    members.produce("jobs", "job\n");
+    members.run("queue take jobs --max 1 --settle fail");
+    wait_until("the letter has arrived", || !members.run("queue peek dead").is_empty());
+    let partition = members.json("queue peek dead")["partition"].as_u64().unwrap();
+    let replicas = members.replicas("dead");
+    // The commands connect to node 1.
+    let other = replicas.concat().into_iter().find(|node| *node != 1 && replicas[partition as usize] != [*node]);
+    members.barrier();
+    members.kill(other.expect("placement is uneven"));
+
+    members.run(&format!("queue redrive jobs --letters own --partition {partition} --offset 0"));
+    assert_eq!(members.run("queue peek jobs"), "job\n");
+}
+
+#[test]
 fn keys_of_the_available_partitions_are_listed() {
     let mut members = Members::of(3);
     members.run("topic create sessions --kind cache --partitions 3 --replicas 1");
@@ -173,6 +193,7 @@ fn only_a_node_that_the_cluster_has_declared_dead_is_not_running() {
     // Node 1 cannot tell this from its own isolation.
     members.kill(2);
     wait_until("node 2 is unknown", || column(&members, "/api/nodes", "running") == json!([true, null, false]));
+    assert_eq!(get(&members, "/api/overview")["object_totals"].get("connections"), None);
     wait_until("the other queue is too", || column(&members, "/api/queues", "state") == json!(["down", "unknown"]));
 }
 

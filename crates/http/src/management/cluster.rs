@@ -76,7 +76,7 @@ async fn nodes(call: &Call) -> Result<Vec<Value>> {
 }
 
 /// `None`: this node cannot reach it, but the cluster has not declared it down. The fault may be this node's.
-fn is_running(node: &proto::NodeSummary) -> Option<bool> {
+pub(super) fn is_running(node: &proto::NodeSummary) -> Option<bool> {
     if node.is_reached || node.detour_node != 0 {
         return Some(true);
     }

@@ -10,6 +10,7 @@ use lockgate_wire::proto::{ChannelDetails, ClientDetails, ConnectionSummary};
 use serde_json::{Value, json};
 
 use super::call::{Call, no_content, node_name, not_found, unknown_route};
+use super::cluster::is_running;
 use super::listing::{list_partial, single};
 use super::vhosts;
 use crate::error::{ApiError, Result};
@@ -91,10 +92,10 @@ async fn select(call: &Call, all: &mut Vec<Connection>, path: &[&str]) -> Result
     Ok(false)
 }
 
-/// The connections and the channels of the reachable nodes, if the caller may view them and all of those report them.
+/// The connections and the channels of all nodes that may be running, if the caller may view them and all report them.
 pub(super) async fn totals(call: &Call) -> Option<[u32; 2]> {
     let mut nodes = call.session.admin().nodes().await.ok()?.nodes;
-    nodes.retain(|node| node.is_reached);
+    nodes.retain(|node| is_running(node) != Some(false));
     let (reports, silent) = inspect(&call.session, &nodes, 0).await;
     let connections = reports.iter().map(|report| report.amqp_connections).sum::<Option<u32>>()?;
     silent.is_empty().then(|| [connections, reports.iter().map(|report| report.amqp_channels).sum()])

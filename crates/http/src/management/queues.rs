@@ -159,7 +159,8 @@ fn state_without_counts(call: &Call, queue: &ListedAmqpQueue) -> Result<&'static
     let lacks_majority = |partition: &u32| {
         let assignment = view.assignment(PartitionId { topic: TopicId(queue.topic_id), partition: *partition });
         assignment.is_some_and(|assignment| {
-            let nodes = assignment.replicas.iter().filter_map(|placed| view.nodes.get(&placed.node));
+            let established = assignment.replicas.iter().filter(|placed| !assignment.is_transient(placed.replica));
+            let nodes = established.filter_map(|placed| view.nodes.get(&placed.node));
             2 * nodes.filter(|node| node.is_running()).count() <= assignment.established()
         })
     };
