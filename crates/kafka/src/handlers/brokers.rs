@@ -82,6 +82,13 @@ impl Brokers {
         (partition.leader_node != 0 || self.advertised.len() <= 1).then(|| self.at(&partition.endpoints))
     }
 
+    /// Whether this broker lists a coordinator's groups and transactions. A broker's listing can only fail as a whole, so
+    /// just the first broker reports a coordinator without a leader.
+    pub(super) fn lists(&self, coordinator: &proto::PartitionTopology) -> bool {
+        let first = || self.listed(|_| false).map(|broker| broker.id).min();
+        self.leader_of(coordinator).map(|broker| broker.id).or_else(first) == Some(self.own.id)
+    }
+
     /// The broker with these addresses. Without any, this one serves or forwards the requests.
     pub(super) fn at(&self, endpoints: &[String]) -> &Broker {
         endpoints.first().and_then(|address| self.advertised.get(address)).unwrap_or(&self.own)
@@ -127,5 +134,25 @@ impl Brokers {
             }
         }
         ids
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_running_broker_reports_a_leaderless_coordinator() {
+        let address = |id: i32| format!("broker-{id}:7400");
+        let broker =
+            |id| Broker { id, address: HostPort::parse(&address(id)).unwrap(), rack: None, is_running: id != 1 };
+        let listers = |coordinator: proto::PartitionTopology| {
+            let advertised: BTreeMap<_, _> = (1..=4).map(|id| (address(id), broker(id))).collect();
+            let lists = |own: &i32| Brokers { own: broker(*own), advertised: advertised.clone() }.lists(&coordinator);
+            Vec::from_iter((2..=4).filter(lists))
+        };
+        assert_eq!(listers(proto::PartitionTopology::default()), [2]);
+        let led = proto::PartitionTopology { leader_node: 3, endpoints: vec![address(3)], ..Default::default() };
+        assert_eq!(listers(led), [3]);
     }
 }

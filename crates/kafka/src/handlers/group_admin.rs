@@ -63,7 +63,7 @@ async fn own_groups(cx: &Cx) -> NativeResult<Vec<proto::GroupSummary>> {
         Err(error) if error.kind == ErrorKind::TopicNotFound => return Ok(groups),
         found => found?,
     };
-    for one in coordinators.partitions.iter().filter(|one| brokers.at(&one.endpoints).id == brokers.own.id) {
+    for one in coordinators.partitions.iter().filter(|one| brokers.lists(one)) {
         groups.extend(share::members::list(cx, &namespace, coordinators.topic_id, one.partition).await?);
         let mut after = Some(namespace.0.to_string());
         while let Some(last) = after {

@@ -83,7 +83,7 @@ async fn own_transactions(cx: &Cx, matches: impl Fn(&proto::TransactionInfo) -> 
         Err(error) if error.kind == ErrorKind::TopicNotFound => return Ok(listed),
         found => found.map_err(unavailable)?,
     };
-    for one in coordinators.partitions.iter().filter(|one| brokers.at(&one.endpoints).id == brokers.own.id) {
+    for one in coordinators.partitions.iter().filter(|one| brokers.lists(one)) {
         let mut after = namespace.0.to_string();
         while namespace.own(&after).is_some() {
             let (topic_id, partition) = (coordinators.topic_id, one.partition);
