@@ -27,7 +27,7 @@ export interface PartitionDescription {
   leader: number | null;
   earliest: number;
   highWatermark: number;
-  /** Set if the partition is unavailable. */
+  /** Set if the partition is unavailable. Without a leader, the offsets are unknown and must be ignored. */
   error: string | null;
 }
 

@@ -87,7 +87,7 @@ class TopicSummary:
 
 @dataclass(frozen=True)
 class PartitionDescription:
-    """`error` is set if the partition is unavailable."""
+    """`error` is set if the partition is unavailable. Without a leader, the offsets are unknown and must be ignored."""
 
     partition: int
     leader: int | None
