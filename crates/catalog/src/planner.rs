@@ -57,8 +57,8 @@ pub struct Observations {
     pub expired: BTreeSet<NodeId>,
     /// How many replicas each node has memory for. A node that holds more keeps them.
     pub capacities: BTreeMap<NodeId, usize>,
-    /// The partitions whose leader has no link to the target of their move, each with the leader's node.
-    pub cut_off_moves: BTreeMap<PartitionId, NodeId>,
+    /// The partitions whose move waits for the link between their leader and its target.
+    pub blocked_moves: BTreeMap<PartitionId, FaultyLink>,
     /// Sizes, traffic and disk space.
     pub usage: Arc<Usage>,
     /// [`Plan::has_uneven_sizes`] has lasted long enough to act on it.
@@ -67,6 +67,17 @@ pub struct Observations {
     pub evens_traffic: bool,
     /// The approximate time, for the expiry of pins.
     pub time: WallMs,
+}
+
+/// A link over which a move cannot complete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FaultyLink {
+    /// The node of the partition's leader.
+    pub leader: NodeId,
+    /// The node of the new replica.
+    pub target: NodeId,
+    /// Otherwise it is too slow for a leader lease, and a new voter behind it could cost the partition its lease.
+    pub is_cut: bool,
 }
 
 /// The next steps, and the state of placement.

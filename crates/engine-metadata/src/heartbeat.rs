@@ -108,6 +108,7 @@ impl Heartbeats {
             usage: self.usage.report(cx.env, confirmed),
             position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
             cannot_reach: peers.unreachable().filter(is_running).filter(was_tried).map(|node| node.0).collect(),
+            slow_links: peers.slow_links().filter(|_| cx.env.has_features(LEVEL_1)).map(|node| node.0).collect(),
             secret_ids: peers.secret_ids(),
             replica_capacity: if cx.env.has_features(LEVEL_1) {
                 cx.env.node.limits.cache_memory.replica_capacity()

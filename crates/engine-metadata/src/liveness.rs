@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::change::{ClusterChange, StateChange};
 use lockgate_catalog::node::NodeState;
-use lockgate_catalog::planner::Observations;
+use lockgate_catalog::planner::{FaultyLink, Observations};
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
 use lockgate_engine_base::config::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
-use lockgate_engine_base::runtime::Env;
+use lockgate_engine_base::runtime::{Env, Leaders};
 use lockgate_engine_cluster::cluster::Peers;
 use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 
@@ -167,29 +167,35 @@ impl Liveness {
         }
     }
 
-    /// The partitions whose leader has no link to the target of their move, each with the leader's node.
-    pub(super) fn cut_off_moves(
+    /// The partitions whose move waits for the link between their leader and its target.
+    pub(super) fn blocked_moves(
         &self,
         now: MonoTime,
         view: &ClusterView,
-        leader_of: impl Fn(PartitionId) -> Option<NodeId>,
-    ) -> BTreeMap<PartitionId, NodeId> {
+        leaders: &Leaders,
+    ) -> BTreeMap<PartitionId, FaultyLink> {
         let running = view.nodes.iter().filter(|(_, known)| known.is_running());
-        let reports = running.filter_map(|(node, known)| Some((*node, self.last(now, *node, known)?.1)));
-        let cut_links: BTreeSet<(NodeId, NodeId)> = reports
-            .flat_map(|(node, last)| last.cannot_reach.iter().map(move |other| (node, NodeId(*other))))
-            .collect();
+        let reports = running.filter_map(|(node, known)| Some((node.0, self.last(now, *node, known)?.1)));
+        let links = |peers: fn(&proto::NodeHeartbeat) -> &[u32]| -> BTreeSet<(u32, u32)> {
+            let pairs = reports.clone().flat_map(|(node, last)| peers(last).iter().map(move |peer| (node, *peer)));
+            pairs.flat_map(|(node, peer)| [(node, peer), (peer, node)]).collect()
+        };
+        let cut = links(|last| &last.cannot_reach);
+        let slow = links(|last| &last.slow_links);
         // The scan below visits idle partitions too.
-        if cut_links.is_empty() || !view.has_unsettled_partitions() {
+        if (cut.is_empty() && slow.is_empty()) || !view.has_unsettled_partitions() {
             return BTreeMap::new();
         }
-        let cut_off = view.assignments().filter_map(|assignment| {
-            let target = assignment.node_of(assignment.adding()?)?;
-            let leader = leader_of(assignment.partition)?;
-            let is_cut = cut_links.contains(&(leader, target)) || cut_links.contains(&(target, leader));
-            is_cut.then_some((assignment.partition, leader))
+        let blocked = view.assignments().filter_map(|assignment| {
+            let target = NodeId(assignment.movement?.to);
+            let leader = leaders.last_of(assignment.partition)?;
+            // After the copy, only a leader that has to leave still needs the target.
+            let needs_target = assignment.adding().is_some() || assignment.leaving() == assignment.replica_on(leader);
+            let is_cut = cut.contains(&(leader.0, target.0));
+            let is_faulty = is_cut || slow.contains(&(leader.0, target.0));
+            (needs_target && is_faulty).then_some((assignment.partition, FaultyLink { leader, target, is_cut }))
         });
-        cut_off.collect()
+        blocked.collect()
     }
 
     pub(super) fn leaderless(&self, now: MonoTime, view: &ClusterView) -> Leaderless {

@@ -107,9 +107,8 @@ impl Planner {
             );
         }
         if changes.is_empty() {
-            let leader_of = |id| cx.leaders.last_of(id);
-            let cut_off_moves = self.liveness.cut_off_moves(now, &view, leader_of);
-            changes.extend(self.place(env, &view, Observations { cut_off_moves, ..observations }));
+            let blocked_moves = self.liveness.blocked_moves(now, &view, cx.leaders);
+            changes.extend(self.place(env, &view, Observations { blocked_moves, ..observations }));
         }
         for change in changes {
             if controller.reconcile(env, raft, change).is_err() {

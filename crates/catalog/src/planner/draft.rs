@@ -2,12 +2,10 @@
 
 use std::ops::Range;
 
-use lockgate_wire::NodeId;
-
 use super::constraints::{Constraints, Fit};
 use super::index::Index;
 use super::nodes::Nodes;
-use super::{MAX_UNPLACEABLE_LISTED, Observations, Plan, Policy};
+use super::{FaultyLink, MAX_UNPLACEABLE_LISTED, Observations, Plan, Policy};
 use crate::change::{PartitionChange, StartMove, Step};
 use crate::limits::MAX_PARTITION_CHANGES;
 use crate::load::final_leader;
@@ -167,9 +165,9 @@ impl<'a> Draft<'a> {
         self.observations.usage.damaged.contains(&(assignment.partition, self.nodes[node].id))
     }
 
-    /// The node of the partition's leader, if that has no link to the target of the partition's move.
-    pub(super) fn cut_off_leader(&self, assignment: &Assignment) -> Option<NodeId> {
-        self.observations.cut_off_moves.get(&assignment.partition).copied()
+    /// The link for which the partition's move waits.
+    pub(super) fn blocking_link(&self, assignment: &Assignment) -> Option<FaultyLink> {
+        self.observations.blocked_moves.get(&assignment.partition).copied()
     }
 
     pub(super) fn fit(&self, partition: usize, node: usize) -> Fit {

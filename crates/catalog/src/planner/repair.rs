@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::FaultyLink;
 use super::constraints::Fit;
 use super::draft::{Availability, Draft};
 use super::nodes::Share;
@@ -91,11 +92,12 @@ impl Repair<'_, '_> {
             }
         } else if !self.draft.partitions[partition].has_majority() {
             self.report(partition, None, Obstacle::NoMajority);
-        } else if let Some((target, leader)) = target.zip(self.draft.cut_off_leader(assignment)) {
+        } else if let Some(FaultyLink { leader, target, is_cut }) = self.draft.blocking_link(assignment) {
+            let fault = if is_cut { "is down" } else { "has round trips that take longer than a leader lease" };
             self.draft.report_unplaceable(partition, |_| {
                 format!(
-                    "its move to node {target} waits, because its leader on node {leader} has no link to that node; \
-                     repair the link (see `lockgate node list`)"
+                    "its move to node {target} waits, because the link to its leader on node {leader} {fault}; repair \
+                     the link"
                 )
             });
         }

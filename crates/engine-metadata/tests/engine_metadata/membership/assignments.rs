@@ -58,22 +58,32 @@ fn a_partition_with_fewer_replicas_than_its_topic_counts_as_fragile() {
 }
 
 #[test]
-fn a_move_over_a_cut_link_is_unplaceable_until_the_link_is_back() {
-    for (leader, target) in [(1, 2), (2, 3), (3, 1)] {
+fn a_move_over_a_cut_or_slow_link_is_unplaceable_until_the_link_recovers() {
+    for ((leader, target), is_cut) in
+        [(1, 2), (2, 3), (3, 1)].into_iter().flat_map(|ends| [(ends, true), (ends, false)])
+    {
         let mut cluster = founders();
         let topic = cluster.create(0, TOPIC, 1);
         assign(&mut cluster, 0, AssignAction::Set, &[leader]);
         cluster.until(|cluster| cluster.partition(0).replica_nodes == [leader]);
         cluster.append(0, topic, "kept");
         let third = (5 - leader - target) as usize;
-        cluster.cut(leader as usize - 1, target as usize - 1);
+        if is_cut {
+            cluster.cut(leader as usize - 1, target as usize - 1);
+        } else {
+            cluster.slow_links = (vec![target as usize - 1], 200);
+        }
         cluster.advance(20_000);
         assign(&mut cluster, third, AssignAction::Set, &[target]);
-        cluster.until(|cluster| cluster.status(third).unplaceable == 1);
+        cluster.advance(10_000);
+        assert_eq!(cluster.status(third).unplaceable, 1);
         let reason = cluster.status(third).unplaceable_partitions.remove(0).reason;
-        assert!(reason.contains(&format!("to node {target} waits, because its leader on node {leader}")), "{reason}");
+        let fault = if is_cut { "is down" } else { "has round trips" };
+        let expected = format!("to node {target} waits, because the link to its leader on node {leader} {fault}");
+        assert!(reason.contains(&expected), "{reason}");
 
         cluster.heal();
+        cluster.slow_links.1 = 0;
         cluster.until(|cluster| cluster.partition(0).replica_nodes == [target]);
         cluster.until(|cluster| cluster.status(third).unplaceable == 0);
         assert_eq!(cluster.values(0, topic), ["kept"]);
