@@ -25,7 +25,7 @@ pub(super) async fn run(tenants: &Tenants, name: &str, limits: &[String], global
     if !limits.is_empty() {
         tenants.set_quotas(name, &limits.iter().map(|pair| parse(pair)).collect::<Result<Vec<_>, _>>()?).await?;
     }
-    print(&tenants.quotas(name).await?, global)
+    print(&tenants.quotas(name).await?, true, global)
 }
 
 pub(super) async fn of_principal(kind: PrincipalKind, args: &OfPrincipal, global: &Global) -> Result<(), Failure> {
@@ -35,12 +35,14 @@ pub(super) async fn of_principal(kind: PrincipalKind, args: &OfPrincipal, global
     if !limits.is_empty() {
         access.set_quotas(kind, name, &limits).await?;
     }
-    print(&access.quotas(kind, name).await?, global)
+    print(&access.quotas(kind, name).await?, name.is_some(), global)
 }
 
-fn print(quotas: &[QuotaStatus], global: &Global) -> Result<(), Failure> {
+/// The default limits have no holder, and so no usage.
+fn print(quotas: &[QuotaStatus], has_holder: bool, global: &Global) -> Result<(), Failure> {
     let item = |one: &QuotaStatus| json!({ "name": one.name, "limit": one.limit, "used": one.used, "is_default": one.is_default });
-    let table = || output::table(["QUOTA", "LIMIT", "USED"], quotas.iter().map(row));
+    let is_measured = has_holder && quotas.iter().any(|one| one.limit.is_some());
+    let table = || output::table(["QUOTA", "LIMIT", "USED"], quotas.iter().map(|one| row(one, is_measured)));
     output::print(global, table, || quotas.iter().map(item).collect())
 }
 
@@ -64,8 +66,9 @@ fn limit(status: &QuotaStatus) -> String {
     status.limit.map_or("none".into(), |limit| show(status, limit) + origin)
 }
 
-fn row(status: &QuotaStatus) -> [String; 3] {
-    [status.name.clone(), limit(status), status.used.map_or("-".into(), |used| show(status, used))]
+fn row(status: &QuotaStatus, is_measured: bool) -> [String; 3] {
+    let absent = if is_measured { "unknown" } else { "-" };
+    [status.name.clone(), limit(status), status.used.map_or(absent.into(), |used| show(status, used))]
 }
 
 /// A principal's limits on one line.

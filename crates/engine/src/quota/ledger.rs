@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_catalog::NodeView;
 use lockgate_catalog::access::principal_quotas::DEFAULT_NAME;
 use lockgate_catalog::access::quota::{Quota, Quotas, partitions_of};
 use lockgate_catalog::access::tenant::tenant_of;
@@ -249,11 +250,23 @@ impl Ledger {
         })
     }
 
-    pub(crate) fn describe(&self, env: &Env, request: &proto::DescribeQuota) -> proto::DescribeQuotaOk {
-        let quotas = match &request.principal {
+    pub(crate) fn describe(
+        &self,
+        env: &Env,
+        peers: Option<&Peers>,
+        request: &proto::DescribeQuota,
+    ) -> proto::DescribeQuotaOk {
+        let mut quotas = match &request.principal {
             Some(principal) => self.describe_principal(env, principal.kind(), &principal.name),
             None => self.describe_tenant(env, &request.tenant),
         };
+        // Any running node may have clients of the holder.
+        let is_running = |node: NodeId| env.view.nodes.get(&node).is_some_and(NodeView::is_running);
+        if peers.is_some_and(|peers| peers.unreachable().any(is_running)) {
+            let counts_clients =
+                |one: &&mut proto::QuotaStatus| Quota::OF_PRINCIPALS.map(Quota::name).contains(&&*one.name);
+            quotas.iter_mut().filter(counts_clients).for_each(|one| one.used = None);
+        }
         proto::DescribeQuotaOk { quotas, may_be_stale: false }
     }
 

@@ -249,7 +249,9 @@ impl Intake {
                     &request,
                 );
             }
-            Admitted::Quotas(request) => sessions.respond(env, outbox, origin, cx.quotas.ledger.describe(env, request)),
+            Admitted::Quotas(request) => {
+                sessions.respond(env, outbox, origin, cx.quotas.ledger.describe(env, peers.as_deref(), request));
+            }
             Admitted::CheckQuota(check) => {
                 cx.quotas.check(quota::Context { env, outbox, sessions }, key, check)?;
                 sessions.respond(env, outbox, origin, proto::CheckQuotaOk {});

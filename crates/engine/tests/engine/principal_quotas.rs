@@ -193,3 +193,22 @@ fn quotas_survive_a_restart_and_end_with_their_key() {
     brokers.create_key("greedy", &[]);
     assert_eq!(status(&mut brokers, "greedy", "read_rate").limit, None);
 }
+
+#[test]
+fn usage_is_unknown_while_a_running_node_is_unreachable() {
+    let (mut brokers, _, [greedy, _]) = with_keys(Layout::Direct);
+    apply(&mut brokers, &change("greedy", "connections", Some(5))).unwrap();
+    brokers.connect_as(FIRST, &greedy);
+    let used = |brokers: &mut Brokers, node| {
+        let client = brokers.connect_to(node);
+        let request = proto::DescribeQuota { principal: key("greedy"), ..Default::default() };
+        let described: proto::DescribeQuotaOk = brokers.ask(&client, &request).unwrap();
+        described.quotas.into_iter().find(|one| one.name == "connections").unwrap().used
+    };
+    brokers.cluster.cut(0, 1);
+    brokers.advance(15_000);
+    assert_eq!([0, 1, 2].map(|node| used(&mut brokers, node)), [None, None, Some(1)]);
+    brokers.cluster.heal();
+    brokers.advance(15_000);
+    assert_eq!([0, 1, 2].map(|node| used(&mut brokers, node)), [Some(1); 3]);
+}
