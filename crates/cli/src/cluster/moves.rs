@@ -28,6 +28,8 @@ pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result
     let cluster = client.admin().cluster();
     match args.action {
         None => {
+            // A broker without a catalog leader shows the moves that it last knew. This causes the warning about that.
+            client.admin().refresh_metadata().await?;
             let status = cluster.describe().await?;
             names::print(global, || view::moves_text(&status), || view::moves_json(&status)).await
         }

@@ -92,7 +92,7 @@ fn partition_row(partition: &PartitionDescription) -> [String; 9] {
     let known = |text: String| if is_measured(partition) { text } else { "unknown".into() };
     [
         partition.partition.to_string(),
-        leader(partition).map_or_else(|| "none".into(), |node| node.to_string()),
+        known(partition.leader_node.to_string()),
         known(partition.leader_epoch.to_string()),
         replicas(partition),
         known(ids(&partition.in_sync_nodes)),
@@ -162,6 +162,7 @@ mod tests {
     #[test]
     fn an_unreachable_partition_has_unknown_offsets() {
         let row = partition_row(&PartitionDescription { error: Some(Default::default()), ..Default::default() });
+        assert_eq!(row[1..3], ["unknown"; 2]);
         assert_eq!(row[4..8], ["unknown"; 4]);
     }
 

@@ -194,6 +194,8 @@ fn only_a_node_that_the_cluster_has_declared_dead_is_not_running() {
     members.kill(2);
     wait_until("node 2 is unknown", || column(&members, "/api/nodes", "running") == json!([true, null, false]));
     assert_eq!(get(&members, "/api/overview")["object_totals"].get("connections"), None);
+    let moves = members.output("cluster moves");
+    assert!(String::from_utf8_lossy(&moves.stderr).contains("may be stale"), "{moves:?}");
     wait_until("the other queue is too", || column(&members, "/api/queues", "state") == json!(["down", "unknown"]));
 }
 

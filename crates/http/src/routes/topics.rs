@@ -60,10 +60,12 @@ response! {
 response! {
     Partition from one: proto::PartitionDescription {
         partition: u32,
+        /// Null if the responding node knows none, or cannot reach it.
         leader: Option<u32> = node_id(one.leader_node),
         /// Without a leader, the last one that the responding node knows. Epochs start at 1, and 0 means none.
         leader_epoch: u32,
         replicas: Vec<u32> = one.replica_nodes.clone(),
+        /// The replicas that its leader reports as in sync; unknown, and empty, without one.
         in_sync: Vec<u32> = one.in_sync_nodes.clone(),
         #[schema(required)]
         earliest_offset: Option<u64> = is_measured(&one).then_some(one.earliest_offset),
