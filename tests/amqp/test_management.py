@@ -287,6 +287,7 @@ def test_an_unknown_length_is_an_error(tmp_path):
         cluster.nodes[2].kill()
         until(lambda: api.status("GET", "queues/VHOST/jobs") == 503)
         assert api.status("GET", "queues/VHOST?page=1") == 503
+        assert [row["name"] for row in api.get("queues/VHOST?page=1&partial=true")["items"]] == ["jobs"]
         until(lambda: api.get("queues/VHOST?columns=state,messages") == [{"state": "unknown"}])
 
 

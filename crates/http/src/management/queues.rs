@@ -129,7 +129,7 @@ async fn add_statistics(
     let (counts, rates) =
         tokio::join!(Counts::of_all(&call.session, &queues, is_single), rates(&call.session, &queues));
     // Autoscalers request one queue or a page, and would read a missing field as 0.
-    let must_be_complete = is_single || call.parameter("page").is_some();
+    let must_be_complete = is_single || (call.parameter("page").is_some() && !call.flag("partial")?);
     let by_topic: BTreeMap<&str, &ListedAmqpQueue> = queues.iter().map(|queue| (queue.topic.as_str(), queue)).collect();
     for row in rows {
         let Some(queue) = row["topic"].as_str().and_then(|topic| by_topic.get(topic).copied()) else { continue };
