@@ -8,6 +8,7 @@ use std::sync::Arc;
 use lockgate_backup::format::SavedOffsets;
 use lockgate_engine_base::api::Response;
 use lockgate_engine_service::{Applying, Command, Items, Machine, PER_ITEM, PagedMap, Verdict, encode_command};
+use lockgate_wire::display::count;
 use lockgate_wire::proto::{self, GroupOffset};
 use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
@@ -241,7 +242,8 @@ impl Group {
         if self.members.is_empty() {
             return Ok(());
         }
-        let message = format!("group {name} has {} members; stop them first", self.members.len());
+        let message =
+            format!("group {name} has {}; stop its consumers first", count(self.members.len() as u64, "member"));
         Err(Error::new(ErrorKind::GroupNotEmpty, message))
     }
 

@@ -241,7 +241,7 @@ impl Groups {
         });
         let (mut positions, mut offsets) = (Vec::new(), Vec::new());
         for (name, PartitionId { topic, partition }, offset) in resolved.await {
-            let Some(offset) = offset? else { continue };
+            let Some(offset) = offset.map_err(|error| in_partition(error, &name))? else { continue };
             offsets.push(proto::GroupOffset { topic_id: topic.0, partition, offset: offset.0, ..Default::default() });
             positions.push((name, offset));
         }
@@ -387,6 +387,12 @@ fn name_member(member: &proto::GroupMember, names: &BTreeMap<u64, Arc<str>>) -> 
         assigned: named(&member.assigned),
         revoking: named(&member.revoking),
     }
+}
+
+/// Names the partition that is unavailable, since a reset of other topics can still succeed.
+fn in_partition(error: ClientError, at: &TopicPartition) -> ClientError {
+    let ClientError::Unavailable { after, last } = error else { return error };
+    ClientError::Unavailable { after, last: format!("partition {} of {}: {last}", at.partition, at.topic) }
 }
 
 /// The offset that a position currently denotes in a partition.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use lockgate_backup::format::{SavedGroup, SavedShare};
 use lockgate_engine_service::PagedMap;
+use lockgate_wire::display::count;
 use lockgate_wire::proto::{self, ShareGroupOk, ShareMember, ShareStep};
 use lockgate_wire::{Error, ErrorKind, Reason};
 use prost::Message;
@@ -93,7 +94,8 @@ impl Shares {
                 group.configs.retain(|_, value| !value.is_empty());
             }
             _ if !group.members.is_empty() => {
-                let message = format!("share group {name} has {} members; stop them first", group.members.len());
+                let members = count(group.members.len() as u64, "member");
+                let message = format!("share group {name} has {members}; stop its consumers first");
                 return Err(Error::new(ErrorKind::GroupNotEmpty, message));
             }
             (ShareStep::Create, _) => group.epoch = group.epoch.max(1),

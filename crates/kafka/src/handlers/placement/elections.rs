@@ -41,7 +41,8 @@ fn leaders(cx: &Cx, topic: &proto::TopicTopology, index: i32) -> Outcome<(u32, u
 }
 
 fn unavailable() -> Failure {
-    let message = "the preferred replica is down, drained or out of sync; see `lockgate topic describe`";
+    let message = "the preferred replica is out of sync, or its node is down, drained or has a fault such as a cut link; \
+                   see `lockgate cluster status`";
     Failure::new(Code::PreferredLeaderNotAvailable, message)
 }
 
