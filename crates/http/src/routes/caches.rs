@@ -4,21 +4,18 @@ use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
-use futures_util::future::select_all;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_client::{Cache, CacheEntry, CacheStats, CacheValue, Condition, ElementCursor, KeyCursor, PutOptions};
 use lockgate_wire::elements::format_score;
 use lockgate_wire::name::shown;
-use lockgate_wire::proto::{CacheEventKind, ValueType, WatchCacheOk};
+use lockgate_wire::proto::ValueType;
 use lockgate_wire::{Error, ErrorKind};
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::quotas::{check_rate, check_rate_for};
 use super::reading::{PARTITION_TIMEOUT, if_any_responded, unless_unavailable};
-use super::record::{MAX_RESPONSE_BYTES, decode, encode};
-use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
+use super::record::{decode, encode};
+use super::{PAGE, Routes, TopicPath};
 use crate::body_memory::BodyMemory;
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{BODY_BYTES, Body, Path, Query};
@@ -41,7 +38,6 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(list_cache_elements))
         .routes(routes!(increment_cache_entry))
         .routes(routes!(touch_cache_entry))
-        .routes(routes!(follow_cache_changes))
 }
 
 parameters! { KeyQuery in Query { key: Option<String>, key_base64: Option<String>, } }
@@ -73,15 +69,6 @@ parameters! {
         /// Approximate. Default: 100.
         #[param(minimum = 1, maximum = 1000)]
         limit: Option<u32>,
-    }
-}
-parameters! {
-    Following in Query {
-        prefix: Option<String>,
-        /// The `next` of the previous response. Without it, the response has only the current position.
-        after: Option<String>,
-        #[param(maximum = 30000)]
-        wait_ms: Option<u32>,
     }
 }
 body! {
@@ -225,36 +212,6 @@ response! { CacheItems { items: Vec<Option<CacheItem>>, } }
 response! { CacheVersion { version: u64, } }
 response! { CacheDeleted { existed: bool, } }
 response! { CacheSum { value: i64, version: u64, } }
-response! {
-    CacheChange {
-        kind: CacheChangeKind,
-        partition: u32,
-        key: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        key_base64: Option<String>,
-        /// Only for `put`.
-        value: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        value_base64: Option<String>,
-        version: u64,
-        /// Only for a collection: `hash`, `set`, `zset`, `list` or `stream`.
-        #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-        value_type: Option<&'static str>,
-    }
-}
-response! { CacheChanges { items: Vec<CacheChange>, next: String, } }
-
-/// `resync`: changes of the partition were missed.
-#[derive(Clone, Copy, PartialEq, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum CacheChangeKind {
-    Put,
-    Delete,
-    Expire,
-    Evict,
-    Touch,
-    Resync,
-}
 
 impl CacheItem {
     fn new(key: &[u8], CacheEntry { value, version, ttl, .. }: CacheEntry) -> Self {
@@ -281,14 +238,7 @@ impl CacheItem {
     }
 }
 
-impl CacheChange {
-    fn new(kind: CacheChangeKind, (partition, version): (u32, u64), key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
-        let ((key, key_base64), (value, value_base64)) = (encode(key), encode(value));
-        Self { kind, partition, key, key_base64, value, value_base64, version, value_type: None }
-    }
-}
-
-fn collection_type(value_type: ValueType) -> Option<&'static str> {
+pub(super) fn collection_type(value_type: ValueType) -> Option<&'static str> {
     (value_type != ValueType::String).then_some(value_type.name())
 }
 
@@ -310,7 +260,7 @@ fn not_found(key: &[u8]) -> ApiError {
     ApiError::new(ErrorKind::KeyNotFound, format!("key `{}` does not exist", shown(&String::from_utf8_lossy(key))))
 }
 
-fn invalid_position(text: &str) -> ApiError {
+pub(super) fn invalid_position(text: &str) -> ApiError {
     ApiError::invalid(format!("invalid position `{}`; use the `next` of the previous response", shown(text)))
 }
 
@@ -532,72 +482,4 @@ async fn touch_cache_entry(
     let (key, ttl) = (required("key", touch.key, touch.key_base64)?, ttl(touch.ttl_ms)?);
     let version = session.cache(&path.name()).await?.touch(&key, ttl).await?.ok_or_else(|| not_found(&key))?;
     Ok(Json(CacheVersion { version }))
-}
-
-/// Follow a cache's changes
-#[utoipa::path(get, path = in_topic!("/cache/changes"), params(TopicPath, Following),
-    responses((status = 200, description = "In order per partition.", body = CacheChanges)))]
-async fn follow_cache_changes(
-    mut session: Session,
-    Path(path): Path<TopicPath>,
-    Query(query): Query<Following>,
-) -> Result<Json<CacheChanges>> {
-    let wait = Duration::from_millis(bounded("wait_ms", query.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
-    let (cache, prefix) = (session.cache(&path.name()).await?, Bytes::from(query.prefix.unwrap_or_default()));
-    let mut follower = Follower::new(&cache, query.after.as_deref())?;
-    for partition in 0..cache.topic().partitions {
-        if follower.bytes < MAX_RESPONSE_BYTES {
-            let after = follower.positions[partition as usize];
-            follower.take(partition, cache.changes(partition, prefix.clone(), after, Duration::ZERO).await?);
-        }
-    }
-    if follower.items.is_empty() && query.after.is_some() && !wait.is_zero() {
-        // The other partitions' polls are still in flight afterwards.
-        session.is_reusable = false;
-        let polls = (0..)
-            .zip(&follower.positions)
-            .map(|(partition, after)| Box::pin(cache.changes(partition, prefix.clone(), *after, wait)));
-        let (response, partition, _) = select_all(polls.collect::<Vec<_>>()).await;
-        follower.take(partition as u32, response?);
-    }
-    let next = follower.positions.iter().flatten().map(u64::to_string).collect::<Vec<_>>().join(".");
-    Ok(Json(CacheChanges { items: follower.items, next }))
-}
-
-/// One request's progress through the partitions' changes.
-struct Follower {
-    positions: Vec<Option<u64>>,
-    items: Vec<CacheChange>,
-    bytes: usize,
-}
-
-impl Follower {
-    fn new(cache: &Cache, after: Option<&str>) -> Result<Self> {
-        let count = cache.topic().partitions as usize;
-        let parse = |text: &str| {
-            let positions: Vec<Option<u64>> =
-                text.splitn(count + 1, '.').map(|position| position.parse().ok()).collect();
-            let is_valid = positions.len() == count && positions.iter().all(Option::is_some);
-            if is_valid { Ok(positions) } else { Err(invalid_position(text)) }
-        };
-        Ok(Self { positions: after.map_or(Ok(vec![None; count]), parse)?, items: Vec::new(), bytes: 0 })
-    }
-
-    fn take(&mut self, partition: u32, WatchCacheOk { events, position, resync }: WatchCacheOk) {
-        self.positions[partition as usize] = Some(position);
-        self.items.extend(resync.then(|| CacheChange::new(CacheChangeKind::Resync, (partition, position), None, None)));
-        for event in events {
-            let kind = match event.kind() {
-                CacheEventKind::Put => CacheChangeKind::Put,
-                CacheEventKind::Delete => CacheChangeKind::Delete,
-                CacheEventKind::Expire => CacheChangeKind::Expire,
-                CacheEventKind::Evict => CacheChangeKind::Evict,
-                CacheEventKind::Touch => CacheChangeKind::Touch,
-            };
-            let value = (kind == CacheChangeKind::Put).then_some(&event.value[..]);
-            let change = CacheChange::new(kind, (partition, event.version), Some(&event.key), value);
-            self.items.push(CacheChange { value_type: collection_type(event.value_type()), ..change });
-            self.bytes += event.key.len() + event.value.len() + size_of::<CacheChange>();
-        }
-    }
 }

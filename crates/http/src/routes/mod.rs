@@ -33,6 +33,7 @@ mod amqp;
 mod amqp_messages;
 mod amqp_policies;
 mod backups;
+mod cache_changes;
 mod caches;
 mod changes;
 mod cluster;
@@ -108,6 +109,7 @@ pub(crate) fn all() -> Routes {
         amqp_messages::routes,
         amqp_policies::routes,
         backups::routes,
+        cache_changes::routes,
         caches::routes,
         changes::routes,
         cluster::routes,
