@@ -61,11 +61,13 @@ def test_full_disk(deploy: Deploy, nodes: int, faulty: int) -> None:
         else:
             expect_rejected(brokers[-1], "disk", LARGE, LARGE_COUNT)
         for broker in brokers:
-            expect(broker, verdict(nodes, faulty), "no disk space")
-        expect_impaired(brokers[0], "no disk space")
+            expect(broker, verdict(nodes, faulty), "no space for any topic")
+        expect_impaired(brokers[0], "no space for any topic")
         expect_event(brokers[0], "disk_full")
+    # A publish to a stopped topic is not retried.
+    for broker in brokers[:faulty]:
+        expect_event(broker, "disk_has_room")
     expect_recovery(*brokers)
-    expect_event(brokers[0], "disk_has_room")
 
 
 @full

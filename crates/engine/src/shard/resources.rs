@@ -2,7 +2,7 @@
 
 use lockgate_catalog::features::ISOLATION;
 use lockgate_engine_base::api::mesh::VolumeUse;
-use lockgate_engine_base::api::output::{Level, Output};
+use lockgate_engine_base::api::output::{About, EventKind, Level, Output};
 use lockgate_engine_base::config::limits::CATCH_UP_READS;
 use lockgate_engine_base::config::memory_budget::REPLICA_BYTES;
 use lockgate_engine_base::memory::pools::{Footprint, Pool, Resource};
@@ -117,10 +117,15 @@ impl Resources {
         let shortage = watermarks.shortage();
         (outbox.metrics.disk.stopped_topics, outbox.metrics.disk.stops_all_topics) =
             (shortage.topic_ids.len() as u64, shortage.is_full);
+        let about = match (before.is_full, shortage.is_full) {
+            (false, true) => About::event(EventKind::DiskFull),
+            (true, false) => About::event(EventKind::DiskHasRoom),
+            _ => About::default(),
+        };
         match (shortage == proto::DiskShortage::default(), shortage == before) {
             (true, true) => return None,
-            (true, false) => outbox.log(Level::Info, "the disk has space again, and all topics may grow"),
-            (false, false) => outbox.log(Level::Warn, watermarks.warning(env).unwrap_or_default()),
+            (true, false) => outbox.log_about(Level::Info, about, "the disk has space again, and all topics may grow"),
+            (false, false) => outbox.log_about(Level::Warn, about, watermarks.warning(env).unwrap_or_default()),
             (false, true) => {}
         }
         if let Some(peers) = peers.filter(|_| env.has_features(ISOLATION)) {

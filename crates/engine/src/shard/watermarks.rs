@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::defaults::DISK_DEFAULTS;
+use lockgate_catalog::{TopicKind, TopicView};
 use lockgate_engine_base::api::mesh::VolumeUse;
 use lockgate_engine_base::config::limits::NAMED_MAX;
 use lockgate_engine_base::runtime::Env;
@@ -54,6 +54,15 @@ impl Topic {
     fn growth(self) -> u64 {
         self.bytes - self.lowest[0].min(self.lowest[1])
     }
+}
+
+/// Whether writes fail for this node's full disk. A partition continues while most of its replicas have space.
+fn rejects_writes(env: &Env) -> bool {
+    let is_stopped = |topic: &TopicView| {
+        let mut own = topic.partitions.iter().filter(|assignment| assignment.replica_on(env.node.node).is_some());
+        own.any(|assignment| env.disks.refusal(env, topic, assignment).is_some())
+    };
+    env.view.nodes.len() <= 1 || env.view.topics().any(|topic| is_stopped(topic))
 }
 
 /// The volume's free space, the growth of each topic, and the topics that are stopped as a result.
@@ -164,7 +173,8 @@ impl Watermarks {
     }
 
     pub(super) fn impairment(&self, env: &Env) -> Option<(Severity, String)> {
-        Some((if self.is_full { Severity::Critical } else { Severity::Warning }, self.warning(env)?))
+        let is_critical = self.is_full && rejects_writes(env);
+        Some((if is_critical { Severity::Critical } else { Severity::Warning }, self.warning(env)?))
     }
 
     pub(super) fn warning(&self, env: &Env) -> Option<String> {
