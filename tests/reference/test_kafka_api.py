@@ -16,6 +16,8 @@ SEED = int(os.environ.get("LOCKGATE_KAFKA_SEED", "1"))
 MANUAL = Path(__file__).parents[2] / "docs/reference/kafka.md"
 # Without a count, a topic gets three replicas in a cluster. The reference has one broker.
 DEFAULT_REPLICAS = ["* CreateTopics.defaults.*.replication_factor", "* Metadata.auto-created.*_nodes.*"]
+# Brokers that share an address have one id, so requests that name brokers or replicas are refused.
+SHARED_ID = ["* CreateTopics.assigned.*", "* ElectLeaders.*", "* AlterPartitionReassignments.*"]
 Reference = tuple[Versions, Transcript]
 
 
@@ -26,7 +28,7 @@ def reference(lockgate: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Re
     return of_kafka(tmp_path_factory.mktemp("kafka"), versions, SEED)
 
 
-@pytest.mark.parametrize(("layout", "expected"), [("single", []), ("proxied", DEFAULT_REPLICAS)])
+@pytest.mark.parametrize(("layout", "expected"), [("single", []), ("proxied", DEFAULT_REPLICAS + SHARED_ID)])
 def test_responses_equal_those_of_kafka(reference: Reference, tmp_path: Path, layout: str, expected: list[str]) -> None:
     versions, theirs = reference
     assert_same(list, of_lockgate(tmp_path, layout, versions, SEED), theirs, PATTERNS + expected)

@@ -11,7 +11,7 @@ from support import brokers
 from support.waiting import until
 from support.wire import Wire
 
-from . import groups, provisioning, records, security, topics, transactions
+from . import groups, operations, provisioning, records, security, topics, transactions
 from .probe import TOPIC, Probe, Versions, advertised, new_topic
 
 Transcript = list[tuple[str, object]]
@@ -23,6 +23,7 @@ OPEN = [
     *(groups.rebalance, groups.static_members, groups.consumer_protocol),
     *(transactions.initialization, transactions.partitions, transactions.writes, transactions.offsets),
     *(transactions.endings, transactions.isolation, transactions.inspection),
+    *(operations.quotas, operations.elections, operations.reassignments),
 ]
 SECURED = [security.logins, provisioning.acls, provisioning.scram_users, security.permissions]
 # These only save time.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kafka_protocol::messages::ElectLeadersResponse;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use lockgate_wire::group::OFFSETS_TOPIC;
-use lockgate_wire::proto::AssignAction;
+use lockgate_wire::proto::{AssignAction, NodeState};
 use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 
 use super::admit;
@@ -49,7 +49,11 @@ fn unavailable() -> Failure {
 /// The outcome of an election that needs no transfer.
 fn decide(cx: &Cx, election_type: i8, (leader, preferred): (u32, u32)) -> Option<Outcome<()>> {
     let view = cx.view();
-    let is_ready = view.nodes.get(&NodeId(preferred)).is_some_and(|it| it.is_running() && !it.is_drained());
+    // A node that is shutting down still counts as running.
+    let is_ready = view
+        .nodes
+        .get(&NodeId(preferred))
+        .is_some_and(|it| it.membership.state() == NodeState::Live && !it.is_drained());
     Some(Err(match election_type {
         UNCLEAN if leader == 0 => Failure::new(
             Code::EligibleLeadersNotAvailable,

@@ -70,7 +70,8 @@ async fn alter_topic(cx: &Cx, name: &str, targets: &[Target], may_resize: bool) 
     for action in [AssignAction::Set, AssignAction::Cancel] {
         let is_selected = |one: &proto::ReplicaNodes| one.nodes.is_empty() == (action == AssignAction::Cancel);
         let partitions = Vec::from_iter(checked.iter().flatten().filter(|one| is_selected(one)).cloned());
-        if partitions.is_empty() {
+        // A standalone broker has no assignments, and the only valid target is the broker itself.
+        if partitions.is_empty() || (view.founders.is_empty() && view.nodes.len() <= 1) {
             continue;
         }
         let request = proto::AssignReplicas { topic: found.name.clone(), action: action.into(), partitions };
