@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::view::Assignment;
 use lockgate_wire::partitioner::murmur2;
-use lockgate_wire::{HostPort, NodeId, proto};
+use lockgate_wire::{HostPort, NodeId, PartitionId, TopicId, proto};
 
 use crate::context::Cx;
 use crate::errors::NativeResult;
@@ -82,11 +82,22 @@ impl Brokers {
         (partition.leader_node != 0 || self.advertised.len() <= 1).then(|| self.at(&partition.endpoints))
     }
 
-    /// Whether this broker lists a coordinator's groups and transactions. A broker's listing can only fail as a whole, so
-    /// just the first broker reports a coordinator without a leader.
-    pub(super) fn lists(&self, coordinator: &proto::PartitionTopology) -> bool {
-        let first = || self.listed(|_| false).map(|broker| broker.id).min();
-        self.leader_of(coordinator).map(|broker| broker.id).or_else(first) == Some(self.own.id)
+    /// The partitions of the groups' topic whose groups and transactions this broker lists.
+    pub(super) fn own_coordinators(&self, view: &ClusterView, topic: &proto::TopicTopology) -> Vec<u32> {
+        let is_own = |one: &&proto::PartitionTopology| {
+            let assignment = view.assignment(PartitionId { topic: TopicId(topic.topic_id), partition: one.partition });
+            self.lists(one, assignment.is_some_and(|assignment| view.lacks_majority(assignment)))
+        };
+        topic.partitions.iter().filter(is_own).map(|one| one.partition).collect()
+    }
+
+    /// A broker's listing can only fail as a whole, so just the first broker reports a coordinator that has lost its
+    /// majority. During an election, brokers disagree about the leader, and each that knows none has to report it.
+    fn lists(&self, coordinator: &proto::PartitionTopology, lacks_majority: bool) -> bool {
+        if lacks_majority && self.leader_of(coordinator).is_none() {
+            return self.listed(|_| false).all(|broker| broker.id >= self.own.id);
+        }
+        self.at(&coordinator.endpoints).id == self.own.id
     }
 
     /// The broker with these addresses. Without any, this one serves or forwards the requests.
@@ -142,17 +153,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_running_broker_reports_a_leaderless_coordinator() {
+    fn only_the_first_running_broker_reports_a_coordinator_without_a_majority() {
         let address = |id: i32| format!("broker-{id}:7400");
         let broker =
             |id| Broker { id, address: HostPort::parse(&address(id)).unwrap(), rack: None, is_running: id != 1 };
-        let listers = |coordinator: proto::PartitionTopology| {
+        let listers = |coordinator: proto::PartitionTopology, lacks_majority| {
             let advertised: BTreeMap<_, _> = (1..=4).map(|id| (address(id), broker(id))).collect();
-            let lists = |own: &i32| Brokers { own: broker(*own), advertised: advertised.clone() }.lists(&coordinator);
+            let lists = |own: &i32| {
+                Brokers { own: broker(*own), advertised: advertised.clone() }.lists(&coordinator, lacks_majority)
+            };
             Vec::from_iter((2..=4).filter(lists))
         };
-        assert_eq!(listers(proto::PartitionTopology::default()), [2]);
+        assert_eq!(listers(proto::PartitionTopology::default(), true), [2]);
+        assert_eq!(listers(proto::PartitionTopology::default(), false), [2, 3, 4]);
         let led = proto::PartitionTopology { leader_node: 3, endpoints: vec![address(3)], ..Default::default() };
-        assert_eq!(listers(led), [3]);
+        assert_eq!(listers(led, false), [3]);
     }
 }

@@ -63,12 +63,11 @@ async fn own_groups(cx: &Cx) -> NativeResult<Vec<proto::GroupSummary>> {
         Err(error) if error.kind == ErrorKind::TopicNotFound => return Ok(groups),
         found => found?,
     };
-    for one in coordinators.partitions.iter().filter(|one| brokers.lists(one)) {
-        groups.extend(share::members::list(cx, &namespace, coordinators.topic_id, one.partition).await?);
+    for partition in brokers.own_coordinators(&cx.view(), &coordinators) {
+        groups.extend(share::members::list(cx, &namespace, coordinators.topic_id, partition).await?);
         let mut after = Some(namespace.0.to_string());
         while let Some(last) = after {
-            let request =
-                proto::ListGroups { topic_id: coordinators.topic_id, partition: one.partition, after: last, limit: 0 };
+            let request = proto::ListGroups { topic_id: coordinators.topic_id, partition, after: last, limit: 0 };
             let page: proto::ListGroupsOk = cx.call(request).await?;
             after = page
                 .groups

@@ -83,10 +83,10 @@ async fn own_transactions(cx: &Cx, matches: impl Fn(&proto::TransactionInfo) -> 
         Err(error) if error.kind == ErrorKind::TopicNotFound => return Ok(listed),
         found => found.map_err(unavailable)?,
     };
-    for one in coordinators.partitions.iter().filter(|one| brokers.lists(one)) {
+    for partition in brokers.own_coordinators(&cx.view(), &coordinators) {
         let mut after = namespace.0.to_string();
         while namespace.own(&after).is_some() {
-            let (topic_id, partition) = (coordinators.topic_id, one.partition);
+            let topic_id = coordinators.topic_id;
             let request = proto::ListTransactions { topic_id, partition, after, ..Default::default() };
             let page: proto::ListTransactionsOk = cx.call(request).await.map_err(unavailable)?;
             listed.extend(page.transactions.iter().filter(|info| matches(info)).filter_map(|info| {
