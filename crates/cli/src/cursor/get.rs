@@ -1,6 +1,6 @@
 //! `lockgate cursor get`.
 
-use lockgate_client::Client;
+use lockgate_client::{Client, ClientError};
 use lockgate_command::{Failure, Global, output};
 
 use super::view::Progress;
@@ -12,8 +12,11 @@ pub(crate) async fn run(args: &CursorArgs, client: &Client, global: &Global) -> 
     let mut positions = Vec::new();
     let unavailable = match args.partition {
         Some(_) => Vec::new(),
-        // The requests below report any other error, and may need fewer rights than a listing.
-        None => cursors.list_available().await.map(|all| all.unavailable).unwrap_or_default(),
+        None => match cursors.list_available().await {
+            Err(error @ ClientError::Unavailable { .. }) => return Err(error.into()),
+            // The requests below report any other error, and may need fewer rights than a listing.
+            listed => listed.map(|all| all.unavailable).unwrap_or_default(),
+        },
     };
     for partition in partitions(cursors.topic(), args.partition).into_iter().filter(|one| !unavailable.contains(one)) {
         let offset = cursors.get(&args.name, partition).await?;

@@ -14,6 +14,7 @@ use lockgate_wire::queue::{DEFAULT_GROUP, header};
 use serde_json::json;
 
 use crate::args::{header_filter, parse_pair};
+use crate::partial::require_complete;
 
 #[derive(Debug, Args)]
 pub(crate) struct Redrive {
@@ -104,7 +105,10 @@ impl Redrive {
         if named.list().await?.iter().all(|group| group.name != self.dead_letter_group) {
             return Ok(Letters::Own);
         }
-        let Some(oldest) = named.peek(&self.dead_letter_group).await?.next().await? else { return Ok(Letters::Own) };
+        let mut peek = named.peek_available(&self.dead_letter_group).await?;
+        let Some(oldest) = peek.next().await? else {
+            return require_complete("partition", peek.unavailable_partitions()).map(|()| Letters::Own);
+        };
         let oldest = Record { headers: oldest.record.headers, ..Record::default() };
         let (topic, History { deaths, .. }) = (&named.topic().name, History::of(&oldest));
         let namespace = topic.rsplit_once('/').map_or("", |(namespace, _)| namespace);

@@ -111,8 +111,29 @@ fn a_chosen_dead_letter_needs_only_its_own_partition() {
     members.barrier();
     members.kill(other.expect("placement is uneven"));
 
-    members.run(&format!("queue redrive jobs --letters own --partition {partition} --offset 0"));
+    members.run(&format!("queue redrive dead --partition {partition} --offset 0"));
     assert_eq!(members.run("queue peek jobs"), "job\n");
+}
+
+#[test]
+fn an_unavailable_queue_behind_the_exchange_hides_no_other_dead_letter() {
+    let mut members = Members::of(3);
+    members.run("amqp create-exchange graves --type fanout");
+    for (queue, node) in [("kept", 1), ("lost", 3)] {
+        members.run(&format!("topic create {queue} --kind queue --replicas 1"));
+        members.run(&format!("cluster assign {queue} 0 --nodes {node}"));
+        members.run(&format!("amqp bind graves {queue}"));
+        wait_until("the queue has moved", || members.replicas(queue) == [[node]]);
+    }
+    members.run("topic create jobs --kind queue --replicas 3 --set dead_letter_exchange=graves");
+    members.produce("jobs", "job\n");
+    members.run("queue take jobs --max 1 --settle fail");
+    wait_until("the letter has arrived", || !members.run("queue peek kept").is_empty());
+    kill_third(&mut members);
+
+    let letters = get(&members, &format!("{TOPICS}/jobs/dead-letters?partial=true"));
+    assert_eq!(letters["items"][0]["topic"], "default/default/kept");
+    assert_eq!(letters["unavailable_partitions"], json!({ "default/default/lost": [0] }));
 }
 
 #[test]

@@ -49,6 +49,11 @@ async fn list_dead_letters(
     let is_first_copy = |id: &str| listed.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned());
     let mut all = Messages { items: Vec::new(), more: false, unavailable_partitions: BTreeMap::new() };
     for target in letters.topics() {
+        if query.partial == Some(true) && letters.unavailable_topics().contains(target) {
+            let partitions = session.topology(target).await?.partitions;
+            all.unavailable_partitions.insert(target.clone(), (0..partitions).collect());
+            continue;
+        }
         let is_own = |message: &PeekedMessage| {
             letters.contains(target, &message.record) && death_id(&message.record.headers).is_none_or(is_first_copy)
         };

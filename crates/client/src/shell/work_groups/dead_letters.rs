@@ -7,13 +7,17 @@ use lockgate_wire::batch::Record;
 use lockgate_wire::death::{History, reason};
 use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{DEFAULT_GROUP, death_id, header};
+use tokio::task::JoinSet;
 
 use super::{Peek, Redrive, RedriveReport, WorkGroups, destinations, redrive};
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
+use crate::shell::Client;
 
 /// The most queues behind an exchange that are searched.
 const MAX_QUEUES: usize = 1_024;
+/// The queues that are probed at once, and so share one wait if they are unavailable.
+const CONCURRENT_PROBES: usize = 32;
 /// The most letters that are remembered in the search for copies.
 const MAX_COMPARED: usize = 1_000_000;
 
@@ -26,11 +30,17 @@ pub struct DeadLetters {
     topics: BTreeSet<String>,
     /// Those of `topics` that are behind the exchange, with their AMQP names.
     routed: BTreeMap<String, String>,
+    unavailable: BTreeSet<String>,
 }
 
 impl DeadLetters {
     pub(super) async fn locate(source: &WorkGroups) -> Result<Self, ClientError> {
-        let mut this = Self { source: source.clone(), topics: BTreeSet::new(), routed: BTreeMap::new() };
+        let mut this = Self {
+            source: source.clone(),
+            topics: BTreeSet::new(),
+            routed: BTreeMap::new(),
+            unavailable: BTreeSet::new(),
+        };
         let mut uses_exchange = false;
         for mut group in source.list().await? {
             // A topic's full name has slashes, unlike the value for no topic.
@@ -55,12 +65,19 @@ impl DeadLetters {
             )));
         }
         let mut refusal = None;
-        for (topic, name) in queues {
-            let holder = self.source.client.work_groups(&topic);
-            let first = async { holder.await?.peek_available(DEFAULT_GROUP).await?.next().await }.await;
+        let mut queues = queues.into_iter();
+        let mut probes = JoinSet::new();
+        loop {
+            for (topic, name) in queues.by_ref().take(CONCURRENT_PROBES - probes.len()) {
+                let client = self.source.client.clone();
+                probes.spawn(async move { (read_first(&client, &topic).await, topic, name) });
+            }
+            let Some(probed) = probes.join_next().await else { break };
+            let (first, topic, name) = probed.map_err(|_| ClientError::Closed)?;
             match first {
                 // An unavailable queue may hold letters. It fails only the requests that need it.
-                Ok(_) | Err(ClientError::Unavailable { .. }) => {
+                Ok(()) | Err(ClientError::Unavailable { .. }) => {
+                    self.unavailable.extend(first.is_err().then(|| topic.clone()));
                     self.topics.insert(topic.clone());
                     self.routed.insert(topic, name);
                 }
@@ -76,6 +93,11 @@ impl DeadLetters {
     /// bound now, and that the principal may read.
     pub fn topics(&self) -> &BTreeSet<String> {
         &self.topics
+    }
+
+    /// Those of the queues behind the exchange that did not respond when they were located.
+    pub fn unavailable_topics(&self) -> &BTreeSet<String> {
+        &self.unavailable
     }
 
     /// Whether a record in one of the [`topics`](Self::topics) is among them: it died last in the source. A message that
@@ -162,6 +184,11 @@ impl DeadLetters {
         let peek = holder.candidates(selection).await?;
         Ok((holder, peek))
     }
+}
+
+/// Fails unless the principal may read the queue's messages.
+async fn read_first(client: &Client, topic: &str) -> Result<(), ClientError> {
+    client.work_groups(topic).await?.peek_available(DEFAULT_GROUP).await?.next().await.map(drop)
 }
 
 fn is_missing(error: &ClientError) -> bool {
