@@ -158,11 +158,7 @@ fn state_without_counts(call: &Call, queue: &ListedAmqpQueue) -> Result<&'static
     let view = call.session.api.view()?;
     let lacks_majority = |partition: &u32| {
         let assignment = view.assignment(PartitionId { topic: TopicId(queue.topic_id), partition: *partition });
-        assignment.is_some_and(|assignment| {
-            let established = assignment.replicas.iter().filter(|placed| !assignment.is_transient(placed.replica));
-            let nodes = established.filter_map(|placed| view.nodes.get(&placed.node));
-            2 * nodes.filter(|node| node.is_running()).count() <= assignment.established()
-        })
+        assignment.is_some_and(|assignment| view.lacks_majority(assignment))
     };
     let leaderless: Vec<u32> =
         (0..queue.partitions).filter(|partition| leader(&call.session, queue, *partition).is_none()).collect();

@@ -35,7 +35,7 @@ response! {
     TenantQuota from quota: proto::QuotaStatus {
         name: String,
         limit: Option<u64>,
-        /// Measured only for a tenant or a principal that has some quota.
+        /// Null for a tenant or a principal without any quota, and while a node that may add to it is unreachable.
         used: Option<u64>,
         /// The limit is the default of all users, or of all API keys.
         is_default: bool,
