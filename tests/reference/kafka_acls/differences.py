@@ -22,12 +22,18 @@ DIFFERENCES = {
         "deny:topic:Read DescribeProducers",
     ],
     "Unless it is denied, any login may read the brokers' configuration, its own quotas, "
-    "and the log directories of the topics that it may describe.": each(
-        f"{ALLOW} deny:[tg]*", "DescribeConfigs/broker DescribeClientQuotas DescribeLogDirs"
+    "and the log directories and reassignments of the topics that it may describe.": each(
+        f"{ALLOW} deny:[tg]*", "DescribeConfigs/broker DescribeClientQuotas DescribeLogDirs ListPartitionReassignments"
     ),
     "Changing the brokers' configuration, apart from the reassignment throttle, "
     "is `INVALID_REQUEST` for every login.": ["* *AlterConfigs/broker"],
-    "No ACL allows changing quotas or placement; that needs `manage:cluster:*`.": [],
+    "No ACL allows changing quotas or placement; that needs `manage:cluster:*`.": [
+        *each("only:cluster:All only:cluster:AlterConfigs deny:cluster:[!A]* deny:cluster:Alter", "AlterClientQuotas"),
+        *each(
+            "only:cluster:All only:cluster:Alter deny:cluster:[!A]* deny:cluster:AlterConfigs",
+            "ElectLeaders AlterPartitionReassignments AlterReplicaLogDirs",
+        ),
+    ],
     "Denying Describe on a topic denies everything with it. "
     "Denying DescribeConfigs also prevents Kafka clients from changing its settings.": [
         *each(

@@ -82,6 +82,11 @@ def requests(prefix: str, topic_id: uuid.UUID) -> dict[str, Fields]:
             for api in ("DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs")
             for kind, resource in configs.items()
         },
+        "AlterClientQuotas": {"EntityType": "user", "EntityName": "other", "Ops": [], "ValidateOnly": True},
+        "ElectLeaders": {"Topic": name},
+        "AlterPartitionReassignments": topic | {"Replicas": None},
+        "ListPartitionReassignments": topic,
+        "AlterReplicaLogDirs": topic | {"Path": "/missing"},
         "CreateAcls": acl,
         "DescribeAcls": acl,
         "DeleteAcls": acl,
