@@ -31,7 +31,7 @@ mod views;
 mod work;
 mod worker_outage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -212,6 +212,8 @@ struct Cluster {
     chaos_ended_at: Option<Time>,
     /// The index of the first canary: a client that must publish one batch after the faults end.
     first_canary: usize,
+    /// The partitions in which a replica in doubt has voted without the others.
+    voted_in_doubt: BTreeSet<PartitionId>,
     /// The number of nodes restarted so far in the rolling restart.
     rolled: usize,
     /// Set during the stage of the lasting fault.
@@ -288,6 +290,7 @@ impl Cluster {
             published_at: 0,
             chaos_ended_at: None,
             first_canary: 0,
+            voted_in_doubt: BTreeSet::new(),
             rolled: 0,
             lasting: None,
             outage: None,

@@ -103,11 +103,16 @@ impl Cluster {
                 Output::Stopped => self.shard_has_stopped(shard_ref),
                 Output::Log { level: Level::Error, message, .. } if self.follows_removal(shard_ref, &message) => {}
                 // A torn write looks like damage, so this is expected once another node has lost its replica.
-                Output::Log { level: Level::Error, message, .. }
+                Output::Log { level: Level::Error, about, message }
                     if self.is_damaged() && message.contains("has voted without") =>
                 {
                     self.faults.count("votes in doubt");
+                    self.voted_in_doubt.extend(about.partition);
                 }
+                // After such a vote, a snapshot cannot show whether it has a healthy replica's last entries.
+                Output::Log { level: Level::Error, about, message }
+                    if about.partition.is_some_and(|id| self.voted_in_doubt.contains(&id))
+                        && message.contains("set aside") => {}
                 // With a healthy disk, nothing is lost and no operator is needed, so no error may be logged.
                 Output::Log { level: Level::Error, message, .. }
                     if self.machines[shard_ref.node].is_healthy() && !self.is_result_of_recovery(&message) =>
