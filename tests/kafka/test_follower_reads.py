@@ -173,6 +173,18 @@ def test_a_stopped_broker_is_listed_only_as_fenced(tmp_path):
         until(lambda: listed() == [1, 2, 3])
 
 
+@pytest.mark.xdist_group("zones-addressed")
+def test_a_failing_partition_is_referred_although_other_fetches_omit_it(addressed):
+    failing, served = filled(addressed, leader=1), filled(addressed, leader=3)
+    with Wire(addressed.nodes[3].address) as wire:
+
+        def referral():
+            wire.fetch(served, rack_id="elsewhere")
+            return wire.fetch(failing, rack_id="elsewhere").preferred_read_replica
+
+        until(lambda: referral() == 1)
+
+
 @pytest.mark.full
 def test_a_follower_does_not_refer_to_a_dead_leader(tmp_path):
     with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:

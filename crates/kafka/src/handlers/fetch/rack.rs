@@ -84,10 +84,7 @@ impl Rack {
             return BTreeMap::new();
         }
         let (now, mut keys) = (cx.clock.now(), listed.to_vec());
-        let is_lasting = |outage: &mut Outage| {
-            cx.with(|state| state.is_isolated) || outage.last.ms_since(outage.first) >= ELECTION_MS
-        };
-        let failing = BTreeMap::from_iter(self.outages.extract_if(.., |_, outage| is_lasting(outage)));
+        let failing = self.take_failing(cx, slots);
         let diverted = std::mem::take(&mut self.diverted);
         if now >= self.next_refresh || !failing.is_empty() || !diverted.is_empty() {
             self.next_refresh = now.plus_ms(REFRESH_MS);
@@ -110,7 +107,7 @@ impl Rack {
             let Some((partition, offset)) = partition_of(slots, key).zip(slots.requested_offset(key)) else { continue };
             let broker = if let Some(third) = diverted.get(&partition) {
                 Some(*third)
-            } else if failing.contains_key(&partition) {
+            } else if failing.contains(&partition) {
                 self.leaders.get(&partition).copied().or(self.fallback.filter(|_| cx.with(|state| state.is_isolated)))
             } else {
                 self.reader(cx, partition, offset, &mut reports).await
@@ -118,6 +115,21 @@ impl Rack {
             parts.extend(broker.map(|broker| (key, Part::referral(broker))));
         }
         parts
+    }
+
+    /// Ends the lasting outages of the listed partitions. Clients omit a failed partition while they back off, so the
+    /// others wait for a request that can carry their referral.
+    fn take_failing(&mut self, cx: &Cx, slots: &Slots) -> BTreeSet<PartitionKey> {
+        let is_isolated = cx.with(|state| state.is_isolated);
+        let is_lasting = |outage: &Outage| is_isolated || outage.last.ms_since(outage.first) >= ELECTION_MS;
+        if !self.outages.values().any(is_lasting) {
+            return BTreeSet::new();
+        }
+        let listed = slots.listed().filter_map(|key| partition_of(slots, key));
+        let failing =
+            BTreeSet::from_iter(listed.filter(|partition| self.outages.get(partition).is_some_and(is_lasting)));
+        self.outages.retain(|partition, _| !failing.contains(partition));
+        failing
     }
 
     /// The broker in the rack that should serve a partition from now on.
