@@ -1,6 +1,7 @@
 """Consumers read from the replica in their zone: behind a gateway without a setting, and otherwise with a rack."""
 
 import json
+import signal
 import urllib.request
 
 import pytest
@@ -171,6 +172,17 @@ def test_a_stopped_broker_is_listed_only_as_fenced(tmp_path):
         assert (described(False), described(True)) == ({1: False, 3: False}, {1: False, 2: True, 3: False})
         cluster.nodes[2].start()
         until(lambda: listed() == [1, 2, 3])
+
+
+@pytest.mark.full
+def test_a_broker_that_is_shutting_down_is_not_listed(tmp_path):
+    with zones(tmp_path, has_gateway=False, shards_count=1) as cluster, Wire(cluster.nodes[1].address) as wire:
+        topic = cluster.topic_led_by(1)
+        cluster.nodes[2].process.send_signal(signal.SIGINT)
+        until(lambda: "node 2 is draining" in cluster.nodes[1].log())
+        response = wire.call("Metadata", 9, topics=[{"name": topic}])
+        assert sorted(broker.node_id for broker in response.brokers) == [1, 3]
+        assert response.topics[0].partitions[0].offline_replicas == [2]
 
 
 @pytest.mark.xdist_group("zones-addressed")

@@ -2,12 +2,12 @@
 //!
 //! Brokers that share an address, such as a load balancer's, appear as one virtual broker, because several ids on one
 //! address break some clients. A private broker appears as the gateway that the engine has chosen for it. As in
-//! Kafka, a stopped broker is not listed: some clients keep trying it for as long as it is.
+//! Kafka, a broker is not listed once it starts to shut down: some clients keep trying it for as long as it is.
 
 use std::collections::BTreeMap;
 
 use lockgate_catalog::ClusterView;
-use lockgate_catalog::view::Assignment;
+use lockgate_catalog::view::{Assignment, NodeView};
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::{HostPort, NodeId, PartitionId, TopicId, proto};
 
@@ -17,13 +17,18 @@ use crate::errors::NativeResult;
 /// The ids of virtual brokers start above every node id.
 const FIRST_VIRTUAL_ID: i32 = 1_000_000;
 
+/// A node that is shutting down still sends heartbeats, but has closed its listeners. A drained one keeps them open.
+pub(super) fn accepts_clients(node: &NodeView) -> bool {
+    node.membership.state() == proto::NodeState::Live || (node.is_running() && node.is_drained())
+}
+
 #[derive(Clone)]
 pub(super) struct Broker {
     pub(super) id: i32,
     pub(super) address: HostPort,
     /// The zone of all of its nodes, if they have one in common.
     pub(super) rack: Option<String>,
-    /// At least one of its nodes is running.
+    /// At least one of its nodes [accepts clients](accepts_clients).
     pub(super) is_running: bool,
 }
 
@@ -34,7 +39,7 @@ impl Broker {
             id: node as i32,
             address,
             rack: known.map(|known| known.zone.clone()).filter(|zone| !zone.is_empty()),
-            is_running: known.is_none_or(|known| known.is_running()),
+            is_running: known.is_none_or(accepts_clients),
         }
     }
 

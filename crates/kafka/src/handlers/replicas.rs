@@ -15,7 +15,7 @@ use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::{MonoTime, PartitionId, TopicId, proto};
 
-use super::brokers::Brokers;
+use super::brokers::{Brokers, accepts_clients};
 use super::operations::{Authorized, check_not_denied};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Result, code};
@@ -76,7 +76,7 @@ impl Replicas {
                 offline: Vec::new(),
             };
         };
-        let is_down = |node| !view.nodes.get(&node).is_some_and(|node| node.is_running());
+        let is_down = |node| !view.nodes.get(&node).is_some_and(accepts_clients);
         let ids = brokers.of_replicas(view, assignment, partition);
         let placed = assignment.replicas.iter().zip(ids.into_iter().map(BrokerId));
         let leader = placed.clone().min_by_key(|(one, _)| (one.node.0 != partition.leader_node, is_down(one.node)));
