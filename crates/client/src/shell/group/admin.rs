@@ -53,6 +53,8 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
     /// Every partition of the topics that members read or that have committed offsets, ordered by topic and number.
     pub partitions: Vec<PartitionProgress>,
+    /// Counts the topics that the caller may not see, but not Kafka's `__consumer_offsets`, which has no lag.
+    has_topics: bool,
 }
 
 impl GroupDescription {
@@ -63,8 +65,7 @@ impl GroupDescription {
             return None;
         }
         let known = self.partitions.iter().filter_map(|one| one.lag).reduce(u64::saturating_add);
-        // The summary also has the topics that the caller may not see.
-        known.or((self.partitions.is_empty() && self.summary.topics.is_empty()).then_some(0))
+        known.or((self.partitions.is_empty() && !self.has_topics).then_some(0))
     }
 }
 
@@ -193,7 +194,8 @@ impl Groups {
     /// [`ClientError::Refused`] with the kind `group_not_found` or `forbidden`; [`ClientError::Unavailable`].
     pub async fn describe(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let group = parse_name(group)?;
-        let described = coordinator::describe(&self.client, self.locate(&group).await?, &group).await?;
+        let coordinator = self.locate(&group).await?;
+        let described = coordinator::describe(&self.client, coordinator, &group).await?;
         let topics = self.topics_of(&described).await?;
         let names: BTreeMap<u64, Arc<str>> =
             topics.iter().map(|topic| (topic.id.0, topic.name.as_str().into())).collect();
@@ -221,7 +223,9 @@ impl Groups {
             }
         };
         let partitions = bounds.await.into_iter().map(progress).collect();
-        Ok(GroupDescription { summary: described.summary.unwrap_or_default(), members, partitions })
+        let summary = described.summary.unwrap_or_default();
+        let has_topics = summary.topics.iter().any(|id| *id != coordinator.topic.0);
+        Ok(GroupDescription { summary, members, partitions, has_topics })
     }
 
     /// Moves the committed offsets of a group without members, all or none, and returns the new offsets. With explicit
