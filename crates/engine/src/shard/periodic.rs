@@ -30,8 +30,9 @@ impl Shard {
     }
 
     pub(super) fn measure_disk(&mut self, capacity_bytes: u64, free_bytes: u64, reserve: ReserveStatus) {
-        let Core { env, replicas, .. } = &mut self.core;
+        let Core { env, outbox, replicas, .. } = &mut self.core;
         env.disks.uses_reserve = reserve.is_short;
+        self.store.journals.disk_measured(env, outbox);
         dormancy::wake_under_pressure(env, replicas);
         let (usage, volume) = self.status.resources.measure(env, replicas, capacity_bytes, free_bytes, reserve);
         self.notify(METADATA_SHARD, Message::Usage(usage));

@@ -25,9 +25,16 @@ pub(crate) struct JournalIo {
     /// Of the (synced, buffered) journal.
     writes: [Writes; 2],
     end: JournalEnd,
-    /// The log says that a journal lacks its next file. That stays true while its files take turns on a full disk.
-    is_shortage_logged: [bool; 2],
+    /// Set while the log says that a journal lacks its next file.
+    shortages: [Option<Shortage>; 2],
     pub(crate) slow_disk: SlowDisk,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Shortage {
+    Failing,
+    /// The last file was created, but the disk may still be full: the reserve may have given up its space.
+    Relieved,
 }
 
 impl JournalIo {
@@ -245,9 +252,12 @@ impl JournalIo {
         kind: JournalKind,
         result: DiskResult<Bytes>,
     ) {
-        let is_logged = &mut self.is_shortage_logged[journal_slot(kind)];
+        let shortage = &mut self.shortages[journal_slot(kind)];
+        if result.is_ok() {
+            *shortage = shortage.map(|_| Shortage::Relieved);
+        }
         if let Err(error) = &result
-            && !std::mem::replace(is_logged, true)
+            && shortage.replace(Shortage::Failing).is_none()
         {
             let about = About::disk(error);
             let about = if error.is_full() { about.with_event(EventKind::DiskFull) } else { about };
@@ -259,14 +269,19 @@ impl JournalIo {
         if result.as_deref() == Ok(RECYCLED) {
             raft.journals.get_mut(kind).note_recycled();
         }
-        let has_space = result.is_ok() && !env.disks.uses_reserve;
         raft.journals.get_mut(kind).prepared(result.map(drop));
-        if has_space && std::mem::take(is_logged) {
-            let about = About::event(EventKind::DiskHasRoom);
-            outbox.log_about(Level::Info, about, "disk space for the next journal file is available again");
-        }
         if raft.journals.get(kind).poison().is_some() {
             fail(env, outbox, raft);
+        }
+    }
+
+    /// Reports the end of a shortage. Only a measurement that follows the new file shows whether the reserve is intact.
+    pub(crate) fn disk_measured(&mut self, env: &Env, outbox: &mut Outbox) {
+        for shortage in &mut self.shortages {
+            if !env.disks.uses_reserve && shortage.take_if(|state| *state == Shortage::Relieved).is_some() {
+                let about = About::event(EventKind::DiskHasRoom);
+                outbox.log_about(Level::Info, about, "disk space for the next journal file is available again");
+            }
         }
     }
 

@@ -1,8 +1,10 @@
 //! A journal that fails, and a disk that is full: what was not durable is not answered, what was is still read.
 
+use lockgate_engine::Input;
 use lockgate_engine::limits::JOURNAL_STALL_MS;
 use lockgate_engine_testkit::{Cluster, FaultyDisk, Node, Rig, batch, config, member, publish, publish_at};
 use lockgate_storage::disk::DiskError;
+use lockgate_storage::reserve::ReserveStatus;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{ConnectionId, ErrorKind};
@@ -153,6 +155,24 @@ fn without_room_for_the_next_journal_file_publishes_get_507_and_resume_by_themse
     let mut node = node.crash();
     let c = node.connect(0);
     assert_eq!(node.read_all(c, topic, 0, 0).len(), taken + 1);
+}
+
+#[test]
+fn a_journal_file_from_the_reserve_is_not_reported_as_free_space() {
+    let (mut node, c, topic) = with_full_disk();
+    let has_logged = |node: &Node, words: &str| node.logs.iter().any(|line| line.contains(words));
+    let value = "x".repeat(250_000);
+    while !has_logged(&node, "cannot create the next journal file") {
+        node.publish(c, topic, 0, batch(&[&value])).unwrap();
+    }
+    node.disk.heal();
+    node.advance(2_000);
+    for is_short in [true, false] {
+        let reserve = ReserveStatus { held_bytes: 0, is_short };
+        node.input(0, Input::DiskSpace { capacity_bytes: 1 << 30, free_bytes: 1 << 29, reserve });
+        node.advance(10);
+        assert_eq!(has_logged(&node, "next journal file is available again"), !is_short, "{:#?}", node.logs);
+    }
 }
 
 #[test]
