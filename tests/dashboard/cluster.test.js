@@ -82,7 +82,7 @@ test("charts and totals that lack a node show lower bounds, and never zero", asy
 test("an outage shows its problems, and what is unknown as unknown", async (t) => {
   const page = await fixture.open(t, "cluster", { key: fixture.server.key, expected: /net::ERR_/ });
   await Promise.all(servers.slice(1).map((server) => server.stop()));
-  await page.locator(".node", { hasText: "Node 2" }).getByText("unknown").waitFor();
+  await page.locator(".node", { hasText: "Node 2" }).getByText("unknown", { exact: true }).waitFor();
   await page.visit("overview");
   for (const text of ["Unavailable", "The catalog has no leader", "without a leader", "2 not responding"])
     await shown(page, text);
