@@ -30,8 +30,9 @@ def contents(cache):
 
 
 def disk_use(broker):
-    total = 0
-    for path in (broker.directory / "data").rglob("*"):
+    """Without the reserve, which is allocated in advance."""
+    data, total = broker.directory / "data", 0
+    for path in set(data.rglob("*")) - {data / "ballast" / "reserve"}:
         with contextlib.suppress(FileNotFoundError):
             total += path.stat().st_blocks * 512
     return total
