@@ -2,7 +2,7 @@
 //!
 //! Brokers that share an address, such as a load balancer's, appear as one virtual broker, because several ids on one
 //! address break some clients. A private broker appears as the gateway that the engine has chosen for it. As in
-//! Kafka, a broker is not listed once it starts to shut down: some clients keep trying it for as long as it is.
+//! Kafka, a broker that accepts no clients is not listed: some clients keep trying it for as long as it is.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use crate::errors::NativeResult;
 /// The ids of virtual brokers start above every node id.
 const FIRST_VIRTUAL_ID: i32 = 1_000_000;
 
-/// A node that is shutting down still sends heartbeats, but has closed its listeners. A drained one keeps them open.
+/// A node that is shutting down still sends heartbeats, but has closed its listeners. A drained one keeps them open, and
+/// the catalog does not show its shutdown until it has left.
 pub(super) fn accepts_clients(node: &NodeView) -> bool {
     node.membership.state() == proto::NodeState::Live || (node.is_running() && node.is_drained())
 }
@@ -97,12 +98,14 @@ impl Brokers {
     }
 
     /// A broker's listing can only fail as a whole, so just the first broker reports a coordinator that has lost its
-    /// majority. During an election, brokers disagree about the leader, and each that knows none has to report it.
+    /// majority. During an election, brokers disagree about the leader, and each that knows none has to report it. A
+    /// leader that is not listed counts as none, because clients do not ask it.
     fn lists(&self, coordinator: &proto::PartitionTopology, lacks_majority: bool) -> bool {
-        if lacks_majority && self.leader_of(coordinator).is_none() {
-            return self.listed(|_| false).all(|broker| broker.id >= self.own.id);
+        match self.leader_of(coordinator) {
+            Some(leader) if leader.id == self.own.id => true,
+            Some(leader) if leader.is_running => false,
+            _ => !lacks_majority || self.listed(|_| false).all(|broker| broker.id >= self.own.id),
         }
-        self.at(&coordinator.endpoints).id == self.own.id
     }
 
     /// The broker with these addresses. Without any, this one serves or forwards the requests.
@@ -171,7 +174,14 @@ mod tests {
         };
         assert_eq!(listers(proto::PartitionTopology::default(), true), [2]);
         assert_eq!(listers(proto::PartitionTopology::default(), false), [2, 3, 4]);
-        let led = proto::PartitionTopology { leader_node: 3, endpoints: vec![address(3)], ..Default::default() };
-        assert_eq!(listers(led, false), [3]);
+        let led_by = |id: i32| proto::PartitionTopology {
+            leader_node: id as u32,
+            endpoints: vec![address(id)],
+            ..Default::default()
+        };
+        assert_eq!(listers(led_by(3), false), [3]);
+        // Broker 1 is shutting down, or has stopped with the only replica.
+        assert_eq!(listers(led_by(1), false), [2, 3, 4]);
+        assert_eq!(listers(led_by(1), true), [2]);
     }
 }
