@@ -198,6 +198,22 @@ def test_a_failing_partition_is_referred_although_other_fetches_omit_it(addresse
 
 
 @pytest.mark.full
+def test_a_failing_follower_diverts_a_partition_that_the_next_fetch_omits(tmp_path):
+    with zones(tmp_path, has_gateway=False, can_cut=True) as cluster, Wire(cluster.nodes[2].address) as wire:
+        topic = filled(cluster, leader=1)
+        until(lambda: wire.fetch(topic, rack_id="b").records)
+        cluster.links.cut_off.add(2)
+
+        def referral():
+            wire.fetch("missing", rack_id="b")
+            part = wire.fetch(topic, len(RECORDS), rack_id="b")
+            assert part.error_code == 0
+            return part.preferred_read_replica
+
+        until(lambda: referral() == 3)
+
+
+@pytest.mark.full
 def test_a_follower_does_not_refer_to_a_dead_leader(tmp_path):
     with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:
         topic = filled(cluster, leader=1)

@@ -60,7 +60,7 @@ pub(super) struct Rack {
     outages: BTreeMap<PartitionKey, Outage>,
     /// For the partitions that this broker serves in the rack: one that is neither in the rack nor their last known leader.
     third: BTreeMap<PartitionKey, i32>,
-    /// Those that have failed in the last request.
+    /// Those whose first failure was withheld, so that they can be referred there.
     diverted: BTreeMap<PartitionKey, i32>,
 }
 
@@ -84,14 +84,12 @@ impl Rack {
             return BTreeMap::new();
         }
         let (now, mut keys) = (cx.clock.now(), listed.to_vec());
-        let failing = self.take_failing(cx, slots);
-        let diverted = std::mem::take(&mut self.diverted);
+        let (failing, diverted) = self.take_due(cx, slots);
         if now >= self.next_refresh || !failing.is_empty() || !diverted.is_empty() {
             self.next_refresh = now.plus_ms(REFRESH_MS);
             self.topics.clear();
             self.preferred.clear();
             self.leaders.clear();
-            self.outages.retain(|_, outage| now.ms_since(outage.last) < REFRESH_MS);
             self.referrals.expire(now);
             keys = slots.listed().collect();
             let listed = BTreeSet::from_iter(keys.iter().filter_map(|key| partition_of(slots, *key)));
@@ -117,19 +115,20 @@ impl Rack {
         parts
     }
 
-    /// Ends the lasting outages of the listed partitions. Clients omit a failed partition while they back off, so the
-    /// others wait for a request that can carry their referral.
-    fn take_failing(&mut self, cx: &Cx, slots: &Slots) -> BTreeSet<PartitionKey> {
-        let is_isolated = cx.with(|state| state.is_isolated);
+    /// Takes the listed partitions that have to be referred away: those with a lasting outage, and the diverted ones.
+    /// Clients omit a partition while they back off or pause, so the others wait for a request that can carry their referral.
+    fn take_due(&mut self, cx: &Cx, slots: &Slots) -> (BTreeSet<PartitionKey>, BTreeMap<PartitionKey, i32>) {
+        let (now, is_isolated) = (cx.clock.now(), cx.with(|state| state.is_isolated));
+        self.outages.retain(|_, outage| now.ms_since(outage.last) < REFRESH_MS);
+        self.diverted.retain(|partition, _| self.outages.contains_key(partition));
         let is_lasting = |outage: &Outage| is_isolated || outage.last.ms_since(outage.first) >= ELECTION_MS;
-        if !self.outages.values().any(is_lasting) {
-            return BTreeSet::new();
+        if self.diverted.is_empty() && !self.outages.values().any(is_lasting) {
+            return Default::default();
         }
-        let listed = slots.listed().filter_map(|key| partition_of(slots, key));
-        let failing =
-            BTreeSet::from_iter(listed.filter(|partition| self.outages.get(partition).is_some_and(is_lasting)));
-        self.outages.retain(|partition, _| !failing.contains(partition));
-        failing
+        let listed = BTreeSet::from_iter(slots.listed().filter_map(|key| partition_of(slots, key)));
+        let failing = self.outages.extract_if(.., |partition, outage| is_lasting(outage) && listed.contains(partition));
+        let diverted = self.diverted.extract_if(.., |partition, _| listed.contains(partition));
+        (failing.map(|(partition, _)| partition).collect(), diverted.collect())
     }
 
     /// The broker in the rack that should serve a partition from now on.
