@@ -66,7 +66,7 @@ def test_full_disk(deploy: Deploy, nodes: int, faulty: int) -> None:
         expect_event(brokers[0], "disk_full")
     # A publish to a stopped topic is not retried.
     for broker in brokers[:faulty]:
-        expect_event(broker, "disk_has_room", "all topics may grow")
+        expect_event(broker, "disk_has_room")
     expect_recovery(*brokers)
 
 

@@ -277,8 +277,9 @@ impl JournalIo {
 
     /// Reports the end of a shortage. Only a measurement that follows the new file shows whether the reserve is intact.
     pub(crate) fn disk_measured(&mut self, env: &Env, outbox: &mut Outbox) {
+        let has_space = !env.disks.uses_reserve && !env.disks.is_short(env);
         for shortage in &mut self.shortages {
-            if !env.disks.uses_reserve && shortage.take_if(|state| *state == Shortage::Relieved).is_some() {
+            if has_space && shortage.take_if(|state| *state == Shortage::Relieved).is_some() {
                 let about = About::event(EventKind::DiskHasRoom);
                 outbox.log_about(Level::Info, about, "disk space for the next journal file is available again");
             }

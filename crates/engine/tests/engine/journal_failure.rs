@@ -167,11 +167,15 @@ fn a_journal_file_from_the_reserve_is_not_reported_as_free_space() {
     }
     node.disk.heal();
     node.advance(2_000);
-    for is_short in [true, false] {
+    for _ in 0..8 {
+        node.publish(c, topic, 0, batch(&[&value])).unwrap();
+    }
+    // The second measurement with the reserve intact also finds the watermarks clear.
+    for (is_short, has_space) in [(true, false), (false, false), (false, true)] {
         let reserve = ReserveStatus { held_bytes: 0, is_short };
         node.input(0, Input::DiskSpace { capacity_bytes: 1 << 30, free_bytes: 1 << 29, reserve });
         node.advance(10);
-        assert_eq!(has_logged(&node, "next journal file is available again"), !is_short, "{:#?}", node.logs);
+        assert_eq!(has_logged(&node, "next journal file is available again"), has_space, "{:#?}", node.logs);
     }
 }
 
