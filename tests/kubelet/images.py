@@ -25,8 +25,9 @@ def import_image(name, programs, config):
             for command, source in programs.items():
                 run("strip", "--strip-debug", "-o", directory / command, source)
                 layer.add(directory / command, f"usr/local/bin/{command}")
-            for library in set(re.findall(r"(/\S+) \(0x", run("ldd", *programs.values()))):
-                layer.add(library)
+            # The image has no loader cache, so libraries go to a default directory. The loader keeps its path.
+            for is_found, library in set(re.findall(r"(=> )?(/\S+) \(0x", run("ldd", *programs.values()))):
+                layer.add(library, f"usr/lib/{Path(library).name}" if is_found else library)
         with (content / "layer.tar").open("rb") as layer:
             digest = hashlib.file_digest(layer, "sha256").hexdigest()
         description = {

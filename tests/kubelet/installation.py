@@ -55,7 +55,7 @@ class Installation:
 
     def apply(self, *settings):
         result = self.attempt(*settings)
-        assert result.returncode == 0, result.stderr
+        assert result.returncode == 0, f"{result.stderr}\n{self.diagnostics()}"
         self.settings += settings
 
     def uninstall(self):
