@@ -36,6 +36,8 @@ fn choose(draft: &Draft, from: usize, to: usize) -> Option<usize> {
     let is_movable = |&at: &usize| {
         size(at) > 0
             && draft.is_free_for(at, to)
+            // A reassignment would move the replica back.
+            && draft.partitions[at].assignment.reassignment().is_none()
             && draft.fit(at, to) > Fit::Excluded
             && draft.keeps_zones_spread(at, from, to)
             && target.relieves(size(at), source)

@@ -18,8 +18,8 @@ pub(super) fn plan(draft: &mut Draft) -> bool {
     for partition in 0..draft.partitions.len() {
         let assignment = draft.partitions[partition].assignment;
         let Some(reassignment) = assignment.reassignment() else { continue };
-        // The later passes leave it alone.
-        let availability = std::mem::replace(&mut draft.partitions[partition].availability, Availability::Busy);
+        // It is pinned, so while it waits, the later passes change only its leader, for `prefer_leader`.
+        let availability = draft.partitions[partition].availability;
         if availability == Availability::Busy || assignment.movement.is_some() || awaits_repair(draft, partition) {
             continue;
         }

@@ -14,7 +14,7 @@ fn listed(partition: u32, nodes: &[u32]) -> ReplicaNodes {
     ReplicaNodes { partition, nodes: nodes.to_vec() }
 }
 
-fn change(cluster: &mut Cluster, action: AssignAction, partition: u32, nodes: &[u32]) {
+pub(super) fn change(cluster: &mut Cluster, action: AssignAction, partition: u32, nodes: &[u32]) {
     let topic = cluster.first().partition.topic.0;
     let change = AssignmentChange { topic, action: action.into(), partitions: vec![listed(partition, nodes)] };
     cluster.change(ClusterChange::Assign(change)).expect("it applies");
@@ -102,6 +102,18 @@ fn a_reassignment_to_a_stopped_node_is_reported_and_continues_later() {
     assert!(cluster.settle().unplaceable[0].1.contains("node 4 takes no replicas now"));
     cluster.restart(4, |_| {});
     assert_eq!((cluster.settle().unplaceable_count, nodes_of(&cluster.first())), (0, vec![1, 2, 4]));
+}
+
+#[test]
+fn prefer_leader_applies_while_a_reassignment_waits() {
+    let mut cluster = Cluster::of(5);
+    cluster.restart(2, |node| node.profile.region = "eu".into());
+    cluster.create_on("t", &[&[1, 2, 3]]);
+    cluster.set_state(4, NodeState::Dead);
+    change(&mut cluster, AssignAction::Set, 0, &[2, 1, 4]);
+    cluster.alter("t", "prefer_leader", "region=eu").unwrap();
+    assert!(cluster.settle().unplaceable[0].1.contains("its reassignment waits"));
+    assert_eq!((nodes_of(&cluster.first()), cluster.first().preferred_leader), (vec![1, 2, 3], NodeId(2)));
 }
 
 #[test]

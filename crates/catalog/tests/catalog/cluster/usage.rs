@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use lockgate_catalog::change::Step;
 use lockgate_catalog::movement::MoveReason;
+use lockgate_catalog::node::NodeState;
 use lockgate_catalog::placement;
 use lockgate_catalog::usage::{Disk, PartitionUsage, Usage};
 use lockgate_wire::NodeId;
-use lockgate_wire::proto::NodeIntent;
+use lockgate_wire::proto::{AssignAction, NodeIntent};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use super::assignments::change;
 use super::harness::{Cluster, nodes_of};
 
 const GIB: u64 = 1 << 30;
@@ -98,6 +100,20 @@ fn a_filling_or_full_disk_sheds_replicas_and_gets_no_new_ones() {
         view.filling.insert(NodeId(1));
         assert!(!placement::place(&view, "new", 6, 2).unwrap().concat().contains(&NodeId(1)));
     }
+}
+
+#[test]
+fn a_filling_disk_keeps_a_replica_that_a_waiting_reassignment_would_bring_back() {
+    let mut cluster = Cluster::of(3);
+    cluster.create_on("t", &[&[1]]);
+    cluster.measure(&[90], &[0]);
+    cluster.set_disks(&[105, 400, 400]);
+    cluster.set_state(3, NodeState::Dead);
+    change(&mut cluster, AssignAction::Set, 0, &[1, 3]);
+    assert_eq!(cluster.plan().changes, []);
+    change(&mut cluster, AssignAction::Cancel, 0, &[]);
+    cluster.settle();
+    assert_eq!(nodes_of(&cluster.first()), [2]);
 }
 
 #[test]
