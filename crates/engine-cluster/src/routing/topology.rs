@@ -18,7 +18,8 @@ use super::followers::{has_follower_reads, reader_among};
 use super::{Router, addresses};
 
 impl Router {
-    /// The response to Topology. The session follows these topics from now on.
+    /// The response to Topology. A native session follows these topics from now on. Frontends route through this shard,
+    /// and have no use for updates.
     pub fn topology(
         &mut self,
         env: &Env,
@@ -28,8 +29,9 @@ impl Router {
         names: &[String],
     ) -> Result<proto::TopologyOk, Error> {
         let max = env.node.limits.listing_bytes();
+        let follows = !session.is_typed;
         session.interests.reserve(names.len(), view);
-        session.interests.follows_brokers = true;
+        session.interests.follows_brokers = follows;
         self.has_zoned_clients |= session.client.zone.is_some();
         let mut topics = Vec::with_capacity(names.len());
         let mut bytes = 0;
@@ -41,7 +43,7 @@ impl Router {
             });
             let topic = match permitted.and_then(|()| check_open(view, find_topic(view, name)?)) {
                 Ok(topic) => {
-                    if env.node.peers.is_some() {
+                    if follows && env.node.peers.is_some() {
                         session.interests.follow(topic.id);
                     }
                     self.topic_topology(env, session, topic)

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use lockgate_engine::Input;
 use lockgate_engine::limits::{DELIVER_BELOW_BYTES, RETENTION_EVERY_MS};
+use lockgate_engine::{Input, Output};
 use lockgate_engine_testkit::{Cluster, Rig, batch, member, numbered_batch, publish};
 use lockgate_wire::batch::Producer;
 use lockgate_wire::proto::{self, Advice, PublishOk};
@@ -398,6 +398,22 @@ fn who_follows_many_topics_is_told_of_their_leaders_in_frames_that_it_takes() {
     let frames = told(&mut cluster, clients[0]);
     let told: BTreeSet<String> = frames.iter().flatten().cloned().collect();
     assert!(frames.len() > 1 && told.is_superset(&led), "{frames:?}, and of {led:?} they should tell");
+}
+
+#[test]
+fn a_frontend_gets_no_topology_updates() {
+    let (mut cluster, clients, led) = followed_by(1);
+    let connection = cluster.node(0).connect_raw(0);
+    cluster.node(0).input(0, Input::TypedConnection { connection });
+    let topology = proto::Topology { topics: led.into_iter().take(1).collect() };
+    for request in [proto::Hello::default().into(), topology.into()] {
+        cluster.node(0).input(0, Input::Request { connection, request_id: 1, request });
+        cluster.until(|cluster| !cluster.node(0).typed.is_empty());
+        assert!(matches!(cluster.node(0).typed.pop(), Some(Output::Response { outcome: Ok(_), .. })));
+    }
+    find_second(&mut cluster);
+    assert!(!told(&mut cluster, clients[0]).is_empty());
+    assert_eq!(cluster.node(0).typed.len(), 0);
 }
 
 #[test]
