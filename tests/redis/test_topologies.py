@@ -102,6 +102,14 @@ def test_the_primary_stays_when_its_replica_moves(tmp_path):
             assert primary(cluster, cache) is before
 
 
+def has_checkpointed(broker, cache):
+    # A newer checkpoint can replace the one being read.
+    with suppress(FileNotFoundError):
+        states = (broker.directory / "data/metadata").glob("state.*[0-9]")
+        return any(cache.topic.encode() in state.read_bytes() for state in states)
+    return False
+
+
 def test_discovering_clients_survive_their_broker(tmp_path):
     with brokers.direct(tmp_path) as cluster:
         cache = create_cache(cluster)
@@ -113,6 +121,8 @@ def test_discovering_clients_survive_their_broker(tmp_path):
             assert len(sentinel.call("SENTINEL", "SENTINELS", "shop")) == 2
             sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "shop")
             sentinel.call("SUBSCRIBE", "+switch-master")
+            # Without a checkpoint of the catalog, the restart below would wait for the frozen brokers.
+            until(lambda: has_checkpointed(doomed, cache))
             doomed.kill()
 
             def reads():
