@@ -54,6 +54,14 @@ impl Client {
         self.lanes.is_empty() && self.upstreams.is_empty()
     }
 
+    /// Whether it has nothing to time out, to reroute or to return as credit.
+    pub(super) fn is_idle(&self) -> bool {
+        let is_idle = |one: &Upstream| {
+            one.state == State::Open && one.in_flight.is_empty() && one.relays.is_empty() && one.unreturned_bytes == 0
+        };
+        self.lanes.is_empty() && self.upstreams.iter().all(is_idle)
+    }
+
     pub(super) fn has_lane(&self, partition: PartitionId) -> bool {
         self.lanes.contains_key(&LaneKey { partition, follower: None })
     }

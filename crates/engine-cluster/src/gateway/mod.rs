@@ -10,6 +10,7 @@ mod errors;
 mod lane;
 mod pool;
 mod relay;
+mod sweep;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use lockgate_wire::{Error, Frame, MonoTime, NodeId, PartitionId, SubscriptionId,
 use self::client::Client;
 pub use self::lane::LaneKey;
 use self::pool::Pool;
+use self::sweep::Sweep;
 use crate::cluster::Peers;
 use crate::routing::Router;
 
@@ -38,6 +40,7 @@ pub struct Gateway {
     /// Clients that wait for capacity which all share, longest wait first.
     starved: Vec<SessionKey>,
     have_routes_changed: bool,
+    sweep: Sweep,
     next_sweep: MonoTime,
 }
 
@@ -186,8 +189,10 @@ impl Gateway {
         let now = cx.env.now.mono;
         let is_sweep = self.next_sweep <= now;
         let recheck = std::mem::take(&mut self.have_routes_changed);
-        if is_sweep || recheck {
-            self.runnable.extend(self.clients.keys());
+        if is_sweep {
+            self.runnable.append(&mut self.sweep.take(&self.clients));
+        } else if recheck {
+            self.runnable.extend(&self.sweep.active);
         }
         let starved = std::mem::take(&mut self.starved);
         let mut runnable = std::mem::take(&mut self.runnable);
@@ -204,6 +209,9 @@ impl Gateway {
                 client.expire(cx, &mut self.pool);
             }
             let progress = client.run(cx, &mut self.pool, (key, session), is_sweep, &mut released);
+            if !is_sweep || !client.is_idle() {
+                self.sweep.active.insert(key);
+            }
             match (progress.is_starved, progress.has_sent) {
                 (true, false) => self.starved.push(key),
                 (true, true) => served.push(key),

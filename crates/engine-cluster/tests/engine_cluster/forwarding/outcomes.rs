@@ -225,6 +225,34 @@ fn a_publish_that_times_out_gives_504_and_closes_the_upstream_session() {
 }
 
 #[test]
+fn hundreds_of_idle_clients_delay_no_timeout_and_their_sessions_are_closed() {
+    let mut d = Deployment::new();
+    d.set("routing.forward_timeout_ms", "3000");
+    d.set("routing.upstream_idle_close_ms", "10000");
+    let clients: Vec<_> = (0..300).map(|_| d.cluster.node(GATEWAY).connect(0)).collect();
+    for client in &clients {
+        d.client = *client;
+        d.publish("a").unwrap();
+    }
+    d.cluster.advance(1_000);
+    d.cluster.forward.holds_responses = true;
+    let mut sent = Vec::new();
+    for client in clients.iter().step_by(30) {
+        d.client = *client;
+        sent.push((*client, d.send_publish("b")));
+    }
+    d.cluster.advance(3_200);
+    for (client, id) in sent {
+        d.client = client;
+        assert_eq!(d.response(id).expect("it has timed out").unwrap_err().kind, ErrorKind::OutcomeUnknown);
+    }
+    d.cluster.release_forward_links();
+    assert_eq!(d.metrics(GATEWAY).sessions, 290);
+    d.cluster.advance(8_000);
+    assert_eq!((d.metrics(GATEWAY).sessions, d.metrics(OWNER).owned_sessions), (0, 0));
+}
+
+#[test]
 fn a_long_poll_may_outlast_the_forward_timeout() {
     let mut d = Deployment::new();
     d.set("routing.forward_timeout_ms", "3000");
