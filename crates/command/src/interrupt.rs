@@ -30,7 +30,7 @@ impl Interrupt {
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }
 
-    /// Listens, and exits with `failure` if the command still runs [`DEADLINE`] after the first signal, or at the third
+    /// Listens, and exits with `failure` if the command still runs `DEADLINE` after the first signal, or at the third
     /// signal. A command cannot react while it is blocked in a write to a full pipe.
     pub fn with_deadline(global: &Global, failure: &Failure) -> Result<Self, Failure> {
         let text = failure.text(global);

@@ -165,7 +165,7 @@ pub struct WorkChange {
     /// Whether these members are consumers. Needs the feature "consumer rosters".
     #[prost(btree_map = "fixed64, bool", tag = "23")]
     pub consumers: BTreeMap<u64, bool>,
-    /// The ends of new [`DelayedRuns`], by their starts. Needs "level 1".
+    /// The ends of new `DelayedRuns`, by their starts. Needs "level 1".
     #[prost(btree_map = "uint64, uint64", tag = "24")]
     pub delayed_runs: BTreeMap<u64, u64>,
     /// It concerns all groups, and is the entry's only content. Needs the feature "policy changes".
