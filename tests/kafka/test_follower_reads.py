@@ -185,6 +185,22 @@ def test_a_broker_that_is_shutting_down_is_not_listed(tmp_path):
         assert response.topics[0].partitions[0].offline_replicas == [2]
 
 
+@pytest.mark.full
+def test_a_drained_broker_is_listed_until_it_begins_to_shut_down(tmp_path):
+    with zones(tmp_path, has_gateway=False, shards_count=1) as cluster, Wire(cluster.nodes[1].address) as wire:
+
+        def listed():
+            return sorted(broker.node_id for broker in wire.call("Metadata", 9, topics=[]).brokers)
+
+        cluster.cli("node", "drain", 2)
+        cluster.sync()
+        assert listed() == [1, 2, 3]
+        cluster.nodes[2].process.send_signal(signal.SIGINT)
+        until(lambda: listed() == [1, 3])
+        assert "node 2 is left" not in cluster.nodes[1].log()
+        until(lambda: "node 2 is left" in cluster.nodes[1].log())
+
+
 @pytest.mark.xdist_group("zones-addressed")
 def test_a_failing_partition_is_referred_although_other_fetches_omit_it(addressed):
     failing, served = filled(addressed, leader=1), filled(addressed, leader=3)

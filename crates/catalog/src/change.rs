@@ -126,6 +126,9 @@ pub struct StateChange {
     /// The new state.
     #[prost(enumeration = "NodeState", tag = "3")]
     pub state: i32,
+    /// The node has begun to shut down. Needs "level 1".
+    #[prost(bool, tag = "4")]
+    pub is_stopping: bool,
 }
 
 /// See [`ClusterChange::Intent`].

@@ -42,7 +42,7 @@ pub struct Membership {
     /// Its liveness, as the controller sees it.
     #[prost(enumeration = "NodeState", tag = "1")]
     pub state: i32,
-    /// When that last changed, as Unix time.
+    /// When that last changed or a shutdown began, as Unix time.
     #[prost(int64, tag = "2")]
     pub since_ms: i64,
     /// What the operator wants.
@@ -51,6 +51,9 @@ pub struct Membership {
     /// It follows the catalog without a replica in its Raft group.
     #[prost(bool, tag = "4")]
     pub is_follower: bool,
+    /// This incarnation has begun to shut down, which the state of a drained node does not show. Needs "level 1".
+    #[prost(bool, tag = "5")]
+    pub has_begun_shutdown: bool,
 }
 
 /// The tombstone of a node.
@@ -87,6 +90,11 @@ impl NodeView {
     /// Whether it sends heartbeats.
     pub fn is_running(&self) -> bool {
         matches!(self.membership.state(), NodeState::Live | NodeState::Draining)
+    }
+
+    /// Whether it is shutting down. It still sends heartbeats, but has closed its listeners.
+    pub fn is_stopping(&self) -> bool {
+        self.membership.state() == NodeState::Draining && (self.membership.has_begun_shutdown || !self.is_drained())
     }
 
     /// Whether the operator has drained it or is removing it.

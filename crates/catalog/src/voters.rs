@@ -88,7 +88,7 @@ impl<'a> Group<'a> {
     fn candidates(&self) -> impl Iterator<Item = &Node<'a>> {
         let takes_drained = self.needs_successor();
         let is_available = move |known: &NodeView| {
-            known.membership.state() == NodeState::Live || (takes_drained && known.is_drained())
+            known.membership.state() == NodeState::Live || (takes_drained && known.is_drained() && !known.is_stopping())
         };
         self.followers.iter().filter(move |one| self.is_fit(one) && self.is_healthy(one) && is_available(one.1))
     }

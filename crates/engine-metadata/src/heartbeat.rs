@@ -203,7 +203,8 @@ impl Heartbeats {
     pub(super) fn has_reported_stop(&self, env: &Env) -> bool {
         let view = &env.view;
         let is_awaited = view.has_features(LEVEL_1) && view.nodes.len() > 1 && view.amqp.version > 0;
-        let own = view.nodes.get(&env.node.node).filter(|own| is_awaited && !own.is_drained());
+        // A removed node gets no further view.
+        let own = view.nodes.get(&env.node.node).filter(|own| is_awaited && !own.is_being_removed());
         own.is_none_or(|own| !may_route(view, own) && self.reported.0 >= view.version)
     }
 

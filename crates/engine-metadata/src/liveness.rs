@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::change::{ClusterChange, StateChange};
+use lockgate_catalog::features::LEVEL_1;
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::planner::{FaultyLink, Observations};
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
@@ -97,7 +98,9 @@ impl Liveness {
         self.leaderless_since.retain(|node, _| self.heard.contains_key(node));
         let change = |(node, known): (&NodeId, &NodeView)| {
             let last = self.last(now, *node, known).filter(|(_, last)| last.incarnation == known.incarnation);
-            let is_draining = known.is_drained() || last.is_some_and(|(_, last)| last.is_stopping);
+            let has_announced_stop = last.is_some_and(|(_, last)| last.is_stopping);
+            let is_draining = known.is_drained() || has_announced_stop;
+            let is_stopping = has_announced_stop && view.has_features(LEVEL_1);
             let silence_ms = self.silence_ms(now, *node, known);
             let timeouts = || {
                 if peers.is_some_and(|peers| peers.is_connected_both_ways(*node)) {
@@ -113,12 +116,14 @@ impl Liveness {
                 (NodeState::Live, _) if is_draining => NodeState::Draining,
                 (NodeState::Live, true) => NodeState::Dead,
                 (NodeState::Draining, true) => NodeState::Left,
+                (NodeState::Draining, false) if is_stopping && !known.is_stopping() => NodeState::Draining,
                 _ => return None,
             };
             Some(ClusterChange::State(StateChange {
                 node: node.0,
                 incarnation: known.incarnation,
                 state: state as i32,
+                is_stopping,
             }))
         };
         view.nodes.iter().filter_map(change).collect()

@@ -112,7 +112,12 @@ fn seed_commands() -> Vec<Command> {
         register(4),
         cluster(ClusterChange::Promote(3)),
         cluster(ClusterChange::Demote(3)),
-        cluster(ClusterChange::State(StateChange { node: 4, incarnation: 1, state: NodeState::Dead.into() })),
+        cluster(ClusterChange::State(StateChange {
+            node: 4,
+            incarnation: 1,
+            state: NodeState::Dead.into(),
+            is_stopping: false,
+        })),
         cluster(ClusterChange::Intent(IntentChange { node: 4, intent: NodeIntent::Remove.into() })),
         cluster(ClusterChange::Delete(4)),
         cluster(ClusterChange::Replication(ReplicationChange { topic: 2, replication_factor: 2 })),

@@ -9,7 +9,6 @@ use lockgate_wire::{Error, NodeId, TopicId};
 use super::membership::invalid;
 use crate::amqp::{AmqpChange, Effect, Policy, QueueDeclaration, StoredDefinitions, topic_name};
 use crate::features::CONTINUITY;
-use crate::node::NodeState;
 use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
 
 impl Catalog {
@@ -83,11 +82,8 @@ impl Catalog {
         let mut lost = BTreeSet::<TopicId>::new();
         for (node, earlier) in before {
             // It is about to close its connections, and may exit before it has deleted their queues.
-            let begins_shutdown = |known: &NodeView| {
-                [earlier, known].map(|one| one.membership.state()) == [NodeState::Live, NodeState::Draining]
-                    && !known.is_drained()
-                    && self.view.has_features(CONTINUITY)
-            };
+            let begins_shutdown =
+                |known: &NodeView| known.is_stopping() && !earlier.is_stopping() && self.view.has_features(CONTINUITY);
             let running = self.view.nodes.get(node).filter(|known| known.is_running() && !begins_shutdown(known));
             // A node may serve before it has registered, and its connections are then newer than its entry.
             if running.is_none_or(|known| known.incarnation != earlier.incarnation) {

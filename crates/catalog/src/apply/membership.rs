@@ -75,6 +75,7 @@ impl Catalog {
         self.update(node, |known| {
             known.profile = profile;
             known.membership.is_follower |= is_new && !is_founder;
+            known.membership.has_begun_shutdown = false;
             set_running(known, time);
         })
     }
@@ -83,6 +84,10 @@ impl Catalog {
         self.update(NodeId(change.node), |known| {
             // Only a registration revives a node.
             if known.incarnation == change.incarnation && known.is_running() {
+                // The time tells one shutdown from the next, also while the state stays the same.
+                if change.is_stopping && !std::mem::replace(&mut known.membership.has_begun_shutdown, true) {
+                    known.membership.since_ms = time.0;
+                }
                 set_state(known, change.state(), time);
             }
         })
@@ -163,7 +168,8 @@ impl Catalog {
 }
 
 fn set_running(node: &mut NodeView, time: WallMs) {
-    set_state(node, if node.is_drained() { NodeState::Draining } else { NodeState::Live }, time);
+    let is_draining = node.is_drained() || node.membership.has_begun_shutdown;
+    set_state(node, if is_draining { NodeState::Draining } else { NodeState::Live }, time);
 }
 
 fn set_state(node: &mut NodeView, state: NodeState, time: WallMs) {

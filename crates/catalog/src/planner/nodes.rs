@@ -198,7 +198,7 @@ pub(super) fn max_replicas(node: &NodeView) -> usize {
 pub(super) fn obstacles(node: &NodeView) -> impl Iterator<Item = &'static str> {
     let state = match node.membership.state() {
         NodeState::Live => None,
-        NodeState::Draining => (!node.is_drained()).then_some("it is shutting down"),
+        NodeState::Draining => node.is_stopping().then_some("it is shutting down"),
         NodeState::Left => Some("it has shut down"),
         NodeState::Dead => Some("it sends no heartbeats"),
     };

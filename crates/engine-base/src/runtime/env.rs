@@ -9,7 +9,6 @@ use lockgate_catalog::defaults::{
     FOLLOWER_READ_DEFAULTS, GROUP_EXPIRY_DEFAULTS, RECENT_RECORD_DEFAULTS, REPLICA_MEMORY_DEFAULTS,
 };
 use lockgate_catalog::features::{FOLLOWER_READS, LASTING_FAULTS, LEVEL_1, MEMBERSHIP};
-use lockgate_catalog::node::NodeState;
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
 use lockgate_wire::WallMs;
 use lockgate_wire::proto::AmqpConnection;
@@ -305,11 +304,9 @@ impl Env {
     }
 }
 
-/// Whether a node routes AMQP's messages while it has this view. One that is draining without an operator's order is
-/// shutting down.
+/// Whether a node routes AMQP's messages while it has this view.
 pub fn may_route(view: &ClusterView, node: &NodeView) -> bool {
-    let is_stopping = node.membership.state() == NodeState::Draining && !node.is_drained();
-    node.is_running() && !(is_stopping && view.has_features(LEVEL_1))
+    node.is_running() && !(node.is_stopping() && view.has_features(LEVEL_1))
 }
 
 /// The nodes that may hold replicas of partitions.

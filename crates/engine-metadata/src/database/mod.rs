@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::change::{ClusterChange, StateChange};
+use lockgate_catalog::features::LEVEL_1;
 use lockgate_catalog::node::NodeState;
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_engine_base::api::database::{Failure, Response, Row};
@@ -232,8 +233,12 @@ impl Database {
         let is_open = local.controller.queue().is_some_and(|queue| !queue.is_closed);
         if is_open && cx.is_stopping {
             // The successor may get no heartbeat from this node, and would take the shutdown for a failure.
-            let change =
-                StateChange { node: own.0, incarnation: cx.env.node.incarnation, state: NodeState::Draining as i32 };
+            let change = StateChange {
+                node: own.0,
+                incarnation: cx.env.node.incarnation,
+                state: NodeState::Draining as i32,
+                is_stopping: cx.view.has_features(LEVEL_1),
+            };
             drop(local.controller.reconcile(cx.env, cx.raft, ClusterChange::State(change)));
         }
         let mut others = cx.view.nodes.iter().filter(|(node, known)| **node != own && known.is_running());

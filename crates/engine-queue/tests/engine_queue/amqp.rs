@@ -142,10 +142,28 @@ fn a_dead_broker_delays_only_the_first_change() {
     assert_routed_everywhere(&brokers, "second", &["jobs"]);
 }
 
+fn drain(brokers: &mut Brokers, client: &Client, node: usize) {
+    let drain = proto::ChangeNode { node_id: node as u32 + 1, intent: proto::NodeIntent::Drain as i32 };
+    brokers.ask::<_, proto::ChangeNodeOk>(client, &drain).unwrap();
+    brokers.advance(2_000);
+}
+
 #[test]
 fn a_broker_that_has_shut_down_delays_no_change() {
+    assert_shutdown_delays_no_change(false);
+}
+
+#[test]
+fn a_drained_broker_that_has_shut_down_delays_no_change() {
+    assert_shutdown_delays_no_change(true);
+}
+
+fn assert_shutdown_delays_no_change(is_drained: bool) {
     let mut brokers = Brokers::new(Layout::Direct);
     let (client, stopping) = leader_and_follower(&mut brokers);
+    if is_drained {
+        drain(&mut brokers, &client, stopping);
+    }
     declare(&mut brokers, &client, [exchange("events"), queue("jobs")]);
     let worker = brokers.connect_to(stopping);
     declare(&mut brokers, &worker, [exclusive("replies")]);
@@ -429,13 +447,17 @@ fn an_exclusive_queue_causes_no_health_warning() {
 
 #[test]
 fn an_exclusive_queue_is_gone_when_its_node_has_shut_down() {
-    for node in 0..3 {
+    for (node, is_drained) in (0..3).flat_map(|node| [(node, false), (node, true)]) {
         let mut brokers = Brokers::new(Layout::Direct);
         let owner = brokers.connect_to(node);
         declare(&mut brokers, &owner, [exclusive("replies")]);
+        if is_drained {
+            drain(&mut brokers, &owner, node);
+            assert!(has_topic(&mut brokers.cluster, node, "replies"), "node {node}");
+        }
         brokers.stop(node);
         brokers.advance(500);
-        assert!(!has_topic(&mut brokers.cluster, (node + 1) % 3, "replies"), "node {node}");
+        assert!(!has_topic(&mut brokers.cluster, (node + 1) % 3, "replies"), "node {node}, drained: {is_drained}");
     }
 }
 

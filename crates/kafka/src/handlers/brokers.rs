@@ -17,10 +17,9 @@ use crate::errors::NativeResult;
 /// The ids of virtual brokers start above every node id.
 const FIRST_VIRTUAL_ID: i32 = 1_000_000;
 
-/// A node that is shutting down still sends heartbeats, but has closed its listeners. A drained one keeps them open, and
-/// the catalog does not show its shutdown until it has left.
+/// A drained node keeps its listeners open until it shuts down.
 pub(super) fn accepts_clients(node: &NodeView) -> bool {
-    node.membership.state() == proto::NodeState::Live || (node.is_running() && node.is_drained())
+    node.is_running() && !node.is_stopping()
 }
 
 #[derive(Clone)]

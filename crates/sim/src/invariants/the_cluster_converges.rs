@@ -52,7 +52,8 @@ fn check_nodes(view: &ClusterView, running: &[NodeId], controllers: u32) -> Verd
     }
     for (id, node) in view.nodes.iter() {
         let votes_without_role = view.is_voter(*id) && node.profile.lacks_controller_role;
-        if node.membership.state() != NodeState::Live || node.is_drained() || node.is_joining || votes_without_role {
+        let is_live = node.membership.state() == NodeState::Live && !node.membership.has_begun_shutdown;
+        if !is_live || node.is_drained() || node.is_joining || votes_without_role {
             return Err(format!("node {id} is {:?}, joining: {}", node.membership, node.is_joining));
         }
     }
@@ -118,6 +119,7 @@ mod tests {
         assert!(check_nodes(&view(|_| {}), &running, 2).is_err());
         assert!(check_nodes(&view(|node| node.membership.is_follower = false), &running, 3).is_err());
         assert!(check_nodes(&view(|node| node.membership.set_state(NodeState::Dead)), &running, 5).is_err());
+        assert!(check_nodes(&view(|node| node.membership.has_begun_shutdown = true), &running, 5).is_err());
         assert!(check_nodes(&view(|node| node.membership.set_intent(NodeIntent::Remove)), &running, 5).is_err());
     }
 

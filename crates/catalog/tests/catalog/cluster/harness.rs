@@ -101,8 +101,15 @@ impl Cluster {
     }
 
     pub(crate) fn set_state(&mut self, node: u32, state: NodeState) {
-        let change = StateChange { node, incarnation: self.known(node).incarnation, state: state.into() };
+        let change =
+            StateChange { node, incarnation: self.known(node).incarnation, state: state.into(), is_stopping: false };
         self.change(ClusterChange::State(change)).expect("the node exists");
+    }
+
+    pub(crate) fn begin_shutdown(&mut self, node: u32, time: WallMs) {
+        let (incarnation, state) = (self.known(node).incarnation, NodeState::Draining.into());
+        let change = ClusterChange::State(StateChange { node, incarnation, state, is_stopping: true });
+        self.apply(&Command::ChangeCluster { change, time }).expect("the node exists");
     }
 
     pub(crate) fn expire(&mut self, node: u32) {

@@ -3,7 +3,7 @@
 use lockgate_catalog::change::{ClusterChange, Founders, StateChange};
 use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::{Command, NodeView};
-use lockgate_wire::{Error, ErrorKind, NodeId, Uid};
+use lockgate_wire::{Error, ErrorKind, NodeId, Uid, WallMs};
 
 use super::harness::{Cluster, TIME, node};
 
@@ -63,11 +63,28 @@ fn only_a_registration_revives_a_node_and_a_drain_outlasts_it() {
     cluster.set_intent(2, NodeIntent::Drain).unwrap();
     assert_eq!(state(&cluster), NodeState::Dead);
     cluster.restart(2, |_| ());
-    let stale = StateChange { node: 2, incarnation: 1, state: NodeState::Dead.into() };
+    let stale = StateChange { node: 2, incarnation: 1, state: NodeState::Dead.into(), is_stopping: false };
     cluster.change(ClusterChange::State(stale)).unwrap();
     assert_eq!(state(&cluster), NodeState::Draining);
     cluster.set_intent(2, NodeIntent::Serve).unwrap();
     assert_eq!(state(&cluster), NodeState::Live);
+}
+
+#[test]
+fn a_shutdown_shows_through_a_drain_and_a_resume_until_the_next_start() {
+    let mut cluster = Cluster::of(2);
+    cluster.set_intent(2, NodeIntent::Drain).unwrap();
+    assert!(!cluster.known(2).is_stopping());
+    let later = WallMs(TIME.0 + 5_000);
+    cluster.begin_shutdown(2, later);
+    assert_eq!(cluster.known(2).membership.since_ms, later.0);
+    cluster.check_snapshot();
+    for intent in [NodeIntent::Serve, NodeIntent::Drain] {
+        cluster.set_intent(2, intent).unwrap();
+        assert!(cluster.known(2).is_stopping(), "{intent:?}");
+    }
+    cluster.restart(2, |_| ());
+    assert!(cluster.known(2).is_running() && !cluster.known(2).is_stopping());
 }
 
 #[test]

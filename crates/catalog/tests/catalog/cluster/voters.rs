@@ -5,7 +5,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::voters;
 use lockgate_wire::NodeId;
 
-use super::harness::{Cluster, in_zone};
+use super::harness::{Cluster, TIME, in_zone};
 
 /// The next change while node 1 leads.
 fn next(cluster: &Cluster, max: usize) -> Option<ClusterChange> {
@@ -119,6 +119,9 @@ fn one_of_three_voters_is_removed_only_after_a_restarting_or_drained_follower_ha
     assert_eq!(next(&cluster, 5), None);
     cluster.restart(4, |_| ());
     cluster.set_intent(4, NodeIntent::Drain).unwrap();
+    cluster.begin_shutdown(4, TIME);
+    assert_eq!(next(&cluster, 5), None);
+    cluster.restart(4, |_| ());
     assert_eq!(settle(&mut cluster, 5), [Promote(4), Demote(2)]);
 }
 
