@@ -32,6 +32,20 @@ fn neither_time_nor_a_disconnect_visits_empty_partitions() {
 }
 
 #[test]
+fn streams_and_queues_are_dormant_again_after_a_crash_or_a_restart() {
+    for start_again in [Node::crash, Node::restart] {
+        let (mut node, client, topic) = with_idle_topic();
+        let kind = proto::TopicKind::Queue as i32;
+        let queue = proto::CreateTopic { name: "jobs".into(), kind, partitions: 4, ..Default::default() };
+        let _: proto::CreateTopicOk = node.ask(client, &queue);
+        node.publish(client, topic, 7, batch(&["a"])).unwrap();
+        let mut node = start_again(node);
+        node.advance(120_000);
+        assert_eq!(visits(&mut node, |node| node.advance(60_000)), 0);
+    }
+}
+
+#[test]
 fn a_publish_wakes_a_partition_for_its_retention() {
     let (mut node, client, topic) = with_idle_topic();
     let set = pairs(&[("retention_ms", "20s")]);
@@ -115,6 +129,21 @@ fn idle_replicated_partitions_are_not_visited_and_still_count() {
     // The catalog has two followers too.
     assert_eq!(total(&mut rig, &all, |metrics| metrics.replication.in_sync), 62);
     assert_eq!(rig.read(0, 0), ["a"]);
+}
+
+#[test]
+fn idle_replicated_partitions_are_dormant_again_after_a_crash() {
+    let mut rig = Rig::new(Cluster::new(3, 1), PARTITIONS);
+    rig.publish(0, 0, "a");
+    rig.cluster.advance(2_000);
+    rig.cluster.kill(2);
+    rig.cluster.advance(5_000);
+    rig.cluster.restart(2);
+    rig.cluster.advance(180_000);
+    let visits = |rig: &mut Rig| [0, 1, 2].map(|node| total(rig, &[node], |metrics| metrics.partition.maintained));
+    let before = visits(&mut rig);
+    rig.cluster.advance(120_000);
+    assert_eq!(visits(&mut rig), before);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
-use lockgate_consensus::{Configuration, ConsensusError, Nodes};
+use lockgate_consensus::{Base, Configuration, ConsensusError, Nodes};
 use lockgate_engine_base::api::output::FileQueue;
 use lockgate_engine_base::assertions::impossible;
 use lockgate_engine_base::config::partition_directory;
@@ -402,8 +402,8 @@ fn reopen(env: &Env, outbox: &mut Outbox, raft: &mut Raft, recovered: RecoveredP
         partition.receiver.found_copying();
     }
     // If the journal does not reach back to the files, the gap can never be checkpointed, and must not keep the journal
-    // full for all other partitions.
-    if applied.0 < group.base.index && group.check(applied.0, applied.1).is_ok() {
+    // full for all other partitions. Files without a checkpoint are not behind the base that every group starts from.
+    if applied.0.max(Base::default().index) < group.base.index && group.check(applied.0, applied.1).is_ok() {
         partition.files.checkpoints.found_behind_base();
     }
 
