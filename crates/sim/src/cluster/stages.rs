@@ -20,7 +20,7 @@ use super::{Cluster, SimEvent, protocols};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{
-    Verdict, all_replicas_recover, backups_resume, bounds_hold, no_temporary_queue_is_left, the_cluster_converges,
+    all_replicas_recover, backups_resume, bounds_hold, no_temporary_queue_is_left, the_cluster_converges,
 };
 use crate::oracle::{
     CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, TRANSACTIONS_WORKLOAD, audit_of,
@@ -429,19 +429,6 @@ impl Cluster {
     fn find_leftover(&mut self) -> Option<String> {
         let mut shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
         shards.find_map(|slot| bounds_hold::check_drained(&slot.shard.metrics()).err())
-    }
-
-    /// Checks that all lost replicas have been rebuilt and that every node knows all leaders.
-    pub(super) fn check_replicas(&mut self) -> Verdict {
-        self.check_convergence()?;
-        let shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
-        let shards: Vec<_> = shards.map(|slot| slot.shard.metrics()).collect();
-        let topics = self.catalog.topics().map(|topic| match self.board.replicas_of(&topic.name) {
-            _ if self.plan.elastic.is_some() => (topic.partitions.len(), topic.replication_factor),
-            0 => (topic.partitions.len(), all_replicas_recover::REPLICAS),
-            few => (topic.partitions.len(), few),
-        });
-        all_replicas_recover::check(&shards, self.catalog.voters().count() as u64, &topics.collect::<Vec<_>>())
     }
 
     /// The invariant that keeps the stage from ending, with a description.

@@ -16,9 +16,9 @@ use super::stages::directory_of;
 use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
 use crate::invariants::{
-    Verdict, assignments_stay_in_place, constraints_are_never_broken, exclusive_queues_end_with_their_replicas,
-    only_eligible_nodes_get_replicas, partitions_stay_within_quotas, pins_stop_balancing, queues_follow_their_policies,
-    restores_keep_their_names, the_cluster_converges,
+    Verdict, all_replicas_recover, assignments_stay_in_place, constraints_are_never_broken,
+    exclusive_queues_end_with_their_replicas, only_eligible_nodes_get_replicas, partitions_stay_within_quotas,
+    pins_stop_balancing, queues_follow_their_policies, restores_keep_their_names, the_cluster_converges,
 };
 use crate::time::{SECOND, Time};
 
@@ -145,6 +145,21 @@ impl Cluster {
     /// on a slow disk.
     pub(super) fn refill_time(&self) -> Time {
         if self.stage == Stage::Idle { self.catalog.assignments().count() as Time * SECOND } else { 0 }
+    }
+
+    /// Checks that all lost replicas have been rebuilt and that every node knows all leaders.
+    pub(super) fn check_replicas(&mut self) -> Verdict {
+        self.check_convergence()?;
+        let shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
+        let shards: Vec<_> = shards.map(|slot| slot.shard.metrics()).collect();
+        let partitions = self.catalog.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+        let counts = partitions.map(|(topic, assignment)| match self.board.replicas_of(&topic.name) {
+            // An assigned partition has its own number of replicas.
+            _ if self.plan.elastic.is_some() => (1, assignment.replication_factor(topic.replication_factor)),
+            0 => (1, all_replicas_recover::REPLICAS),
+            few => (1, few),
+        });
+        all_replicas_recover::check(&shards, self.catalog.voters().count() as u64, &counts.collect::<Vec<_>>())
     }
 
     /// Whether the catalog has converged, every node has it, and no node keeps the data of a replica that moved away.

@@ -143,7 +143,8 @@ fn seeds_with_expiring_groups_pass() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 52] = [
+const REGRESSIONS: [(u64, &str); 53] = [
+    (476_293_070_434, "the count of replicas ignored that an assigned partition has its own number"),
     (438_309_226_219, "a reassignment that waited for a removed node kept prefer_leader from applying"),
     (423_777_450_173, "the check of errors rejected the tail that a replica sets aside after a vote in doubt"),
     (179_879_573_348, "the time to heal ignored that a lost disk made every quorum depend on a slow device"),
