@@ -69,6 +69,10 @@ class Load(Thread):
         wait_until("every busy partition acknowledges a record", has_ended, 2 * TIMEOUT)
         return next(one for one in self.rounds if one.start >= moment)
 
+    def longest_round_since(self, moment: float) -> float:
+        self.first_round_after(time.monotonic())
+        return max(one.end - one.start for one in self.rounds if one.end >= moment)
+
     def finish(self) -> None:
         self.stop.set()
         self.join(2 * TIMEOUT)
@@ -126,12 +130,13 @@ def restart_in_turn(deployment: Deployment, load: Load) -> None:
         start = time.monotonic()
         node.stop()
         stopped = time.monotonic() - start
+        shutdown_stall = load.longest_round_since(start)
+        restart = time.monotonic()
         recovered = recover(deployment, node)
-        load.first_round_after(time.monotonic())
-        stall = max(one.end - one.start for one in load.rounds if one.end >= start)
         deployment.run.note(
             f"restarted node {node.number}: stopped in {stopped:.1f} s, recovered in {recovered:.1f} s, "
-            f"slowest acknowledgement {1000 * stall:.0f} ms"
+            f"slowest acknowledgement {1000 * shutdown_stall:.0f} ms in the shutdown "
+            f"and {1000 * load.longest_round_since(restart):.0f} ms in the recovery"
         )
 
 
