@@ -22,10 +22,12 @@ use crate::{
 };
 
 mod doubt;
+mod handover;
 mod quiescence;
 mod relocation;
 mod replicas;
 
+use handover::Handovers;
 use quiescence::Quiescence;
 pub(crate) use quiescence::RemoteHost;
 pub use relocation::MovingGroup;
@@ -93,6 +95,7 @@ pub struct Host {
     /// Pending events for the groups that led when the host was poisoned.
     stepped_down: Vec<Event>,
     quiescence: Quiescence,
+    handovers: Handovers,
     /// Replicated groups that are awake. Only these are ticked.
     ticking: BTreeSet<GroupId>,
     /// When the next tick is due.
@@ -128,6 +131,7 @@ impl Host {
             eligibility: Eligibility::Eligible,
             stepped_down: Vec::new(),
             quiescence: Quiescence::default(),
+            handovers: Handovers::default(),
             ticking: BTreeSet::new(),
             next_tick: MonoTime(0),
             last_message_at: BTreeMap::new(),

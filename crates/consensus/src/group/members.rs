@@ -155,6 +155,11 @@ impl Group {
         self.peers.iter_mut().for_each(|peers| peers.leading.transfer.defer(defers));
     }
 
+    /// Whether a transfer has cost this leader its lease, which only another leader can have again.
+    pub(crate) fn has_forfeited_lease(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.leading.transfer.was_requested)
+    }
+
     pub(crate) fn is_transferring(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.leading.transfer.is_running())
     }

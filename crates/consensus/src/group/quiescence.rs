@@ -7,6 +7,7 @@ use lockgate_wire::{MonoTime, NodeId, ReplicaId};
 use raft::{ProgressState, StateRole};
 
 use super::Group;
+use super::peers::Peers;
 use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS};
 use crate::host::RemoteHost;
 
@@ -31,6 +32,12 @@ impl Group {
         is_awaited
     }
 
+    /// Whether this replica leads other replicas, and the log has been idle for a while.
+    pub(crate) fn leads_idle_log(&self) -> bool {
+        let is_idle = |peers: &Peers| peers.leading.committed.older() == self.node.last_index();
+        self.leadership.leads() && self.peers.as_deref().is_some_and(is_idle)
+    }
+
     /// Whether this replica leads, the log has been idle for a while, and all reachable followers are caught up.
     fn is_idle(&self) -> bool {
         let Some(peers) = &self.peers else { return false };
@@ -44,7 +51,7 @@ impl Group {
                 // A quiesced follower would not report that it has space again.
                 || (has_all && !peers.is_out_of_space(replica))
         };
-        peers.leading.committed.older() == last
+        self.leads_idle_log()
             && !peers.leading.snapshots.keeps_entries(peers.ticks)
             && self.node.delivered == last
             && !self.durability.is_switching()

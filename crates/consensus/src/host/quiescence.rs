@@ -36,10 +36,10 @@ const SILENCE_TICKS: u64 = 3 * HEARTBEAT_TICKS as u64;
 /// How long a follower stays quiesced: a minute, plus up to half a minute so that groups do not all wake at once.
 const QUIESCED_TICKS_MAX: u64 = 60_000 / TICK_MS;
 
-/// The stranded groups that wake at once…
-const STRANDED_BURST: usize = 256;
-/// …and with each tick, once an election has had its time.
-const STRANDED_PER_TICK: usize = 32;
+/// The idle groups that wake, or hand over their leadership, at once…
+pub(super) const IDLE_BURST: usize = 256;
+/// …and with each tick. Waking first gives an election its time.
+pub(super) const IDLE_PER_TICK: usize = 32;
 
 const _: () = assert!(SILENCE_TICKS < ELECTION_TICKS_MIN as u64, "a follower woken by silence campaigns in time");
 
@@ -56,8 +56,9 @@ pub(super) struct Quiescence {
     leaders: BTreeMap<RemoteHost, Leaders>,
     /// The groups followed here, by the tick at which they wake regardless.
     expiries: BTreeSet<(u64, GroupId)>,
-    /// The groups that have to wake because a link has broken, each with whether it is led here.
-    disconnected: BTreeSet<(bool, GroupId)>,
+    /// The groups that have to wake because a link has broken or the eligibility has changed, each with whether it can
+    /// wait for the others.
+    to_wake: BTreeSet<(bool, GroupId)>,
     /// The tick since which stranded groups are waiting to wake.
     stranded_since: Option<u64>,
     /// The groups that have woken since the engine last asked.
@@ -155,7 +156,9 @@ impl Host {
         state.is_quiesced = false;
         self.quiescence.woken.insert(group);
         let role = self.quiescence.groups.remove(&group);
-        self.quiescence.disconnected.remove(&(matches!(role, Some(Role::Led(_))), group));
+        for can_wait in [false, true] {
+            self.quiescence.to_wake.remove(&(can_wait, group));
+        }
         match role {
             Some(Role::Led(remotes)) => {
                 for remote in remotes {
@@ -193,22 +196,22 @@ impl Host {
             Role::Led(remotes) => remotes.iter().any(is_there),
             Role::Followed(remote, _) => is_there(remote),
         });
-        self.quiescence.disconnected.extend(groups.map(|(group, role)| (matches!(role, Role::Led(_)), *group)));
+        self.quiescence.to_wake.extend(groups.map(|(group, role)| (matches!(role, Role::Led(_)), *group)));
         self.wake_stranded();
     }
 
-    /// Wakes the next groups whose remote host is silent or disconnected. Those that need a leader go first.
+    /// Wakes the next groups whose remote host is silent, or that have to wake. Those that need a leader go first.
     fn wake_stranded(&mut self) {
-        let Quiescence { disconnected, leaders, followers, ticks, stranded_since, .. } = &mut self.quiescence;
+        let Quiescence { to_wake, leaders, followers, ticks, stranded_since, .. } = &mut self.quiescence;
         let count = match *stranded_since {
-            None => STRANDED_BURST,
+            None => IDLE_BURST,
             Some(since) if *ticks - since < ELECTION_TICKS_MAX as u64 => 0,
-            Some(_) => STRANDED_PER_TICK,
+            Some(_) => IDLE_PER_TICK,
         };
         let is_silent = |since: u64| *ticks - since >= SILENCE_TICKS;
         let followed = leaders.values().filter(|leaders| is_silent(leaders.heard)).flat_map(|leaders| &leaders.groups);
         let led = followers.values().filter(|one| is_silent(one.responded_at)).flat_map(|one| one.groups.keys());
-        let stranded = followed.chain(disconnected.iter().map(|(_, group)| group)).chain(led);
+        let stranded = followed.chain(to_wake.iter().map(|(_, group)| group)).chain(led);
         let mut groups: Vec<GroupId> = stranded.copied().take(count + 1).collect();
         *stranded_since = (groups.len() > count).then(|| stranded_since.unwrap_or(*ticks));
         groups.truncate(count);
@@ -224,10 +227,11 @@ impl Host {
         groups.into_iter().for_each(|group| self.wake(group));
     }
 
-    /// Wakes all groups.
+    /// Starts to wake all groups, the leaders first.
     pub(super) fn wake_all(&mut self) {
-        let groups: Vec<GroupId> = self.quiescence.groups.keys().copied().collect();
-        groups.into_iter().for_each(|group| self.wake(group));
+        let groups = self.quiescence.groups.iter();
+        self.quiescence.to_wake.extend(groups.map(|(group, role)| (matches!(role, Role::Followed(..)), *group)));
+        self.wake_stranded();
     }
 
     /// Advances the quiesced groups by one tick.

@@ -245,6 +245,7 @@ impl Host {
             }
         }
         self.tick_quiesced(now);
+        self.tick_handovers();
         if self.quiescence.ticks.is_multiple_of(SHARE_TICKS) {
             self.share_retained();
         }
@@ -396,18 +397,6 @@ impl Host {
         }
     }
 
-    /// Starts a leadership transfer to another voter. For at most 100 ms, proposals are rejected with
-    /// [`crate::ProposeError::TransferInProgress`]. If the transfer times out, [`crate::Event::TransferAborted`]
-    /// follows.
-    pub fn transfer_leadership(&mut self, group: GroupId, to: ReplicaId) -> Result<(), ChangeError> {
-        self.with(group, |state| state.transfer_leadership(to)).unwrap_or(Err(ChangeError::NotServing))
-    }
-
-    /// Transfers leadership to the best available voter. Returns true if a transfer is now in progress.
-    pub fn transfer_leadership_to_any(&mut self, group: GroupId) -> bool {
-        self.with(group, Group::transfer_leadership_to_any).unwrap_or(false)
-    }
-
     /// Steps down in the groups that lack a lease, if their followers on these nodes can elect a leader. For a host whose
     /// links are too slow for a transfer.
     pub fn resign_for(&mut self, now: MonoTime, nodes: &[NodeId]) {
@@ -474,7 +463,7 @@ impl Host {
     }
 
     /// Wakes a group, runs `act` on it, and schedules it for the next round.
-    fn with<T>(&mut self, group: GroupId, act: impl FnOnce(&mut Group) -> T) -> Option<T> {
+    pub(super) fn with<T>(&mut self, group: GroupId, act: impl FnOnce(&mut Group) -> T) -> Option<T> {
         self.wake(group);
         let state = self.groups.get_mut(&group).filter(|_| !self.poisoned)?;
         let result = act(state);

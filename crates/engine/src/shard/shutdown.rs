@@ -121,6 +121,8 @@ impl Shutdown {
             Step::Running | Step::Stopped => return None,
             Step::Transferring(until) => {
                 if self.transfer_leaderships(raft, parts) || until <= now {
+                    // The votes of further transfers would keep the journals from settling.
+                    raft.host.cancel_waiting_transfers();
                     return Some(Action::Drain);
                 }
             }
@@ -155,10 +157,12 @@ impl Shutdown {
 
     /// Returns whether nothing is left that another node could take over.
     fn transfer_leaderships(&self, raft: &mut Raft, parts: &Parts<'_>) -> bool {
-        let led = parts.replicas.partitions.values().filter(|partition| partition.leads_in().is_some());
+        // A partition that is only read has an idle log, but should not wait for the dormant ones.
+        let partitions = parts.replicas.partitions.awake().chain(parts.replicas.partitions.values());
+        let led = partitions.filter(|partition| partition.leads_in().is_some());
         let catalog =
             parts.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
-        let groups = led.map(|partition| partition.replica.group).chain(catalog);
+        let groups = catalog.into_iter().chain(led.map(|partition| partition.replica.group));
         groups.filter(|group| raft.host.transfer_leadership_to_any(*group)).count() == 0
     }
 

@@ -301,3 +301,22 @@ fn a_shutdown_abandons_a_long_backlog_of_checkpoints_and_loses_nothing() {
     let c = node.connect(0);
     assert!((0..partitions).all(|partition| node.read_all(c, topic, partition, 0).len() == 1));
 }
+
+#[test]
+fn a_shutdown_hands_over_a_busy_partition_first_and_then_the_idle_ones() {
+    const PARTITIONS: u32 = 1_000;
+    let mut rig = Rig::new(Cluster::new(3, 1), PARTITIONS);
+    rig.cluster.advance(5_000);
+    let serving = |cluster: &mut Cluster, node| cluster.node(node).metrics(0).partition.serving;
+    let busy = PARTITIONS - 1;
+    let stops = rig.leader(0, busy);
+    let others = [1, 2].map(|step| (stops + step) % 3);
+    rig.publish(stops, busy, "busy");
+    rig.cluster.node(stops).begin_stop();
+    rig.cluster.run();
+    assert!(serving(&mut rig.cluster, stops) > 0, "the idle ones take turns");
+    assert_ne!(rig.leader(others[0], busy), stops);
+    rig.cluster.until(|cluster| cluster.node(stops).stopped == 1);
+    let taken_over: u64 = others.iter().map(|node| serving(&mut rig.cluster, *node)).sum();
+    assert_eq!(taken_over, u64::from(PARTITIONS));
+}

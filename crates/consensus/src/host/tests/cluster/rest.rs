@@ -3,6 +3,7 @@
 use super::*;
 
 mod away;
+mod many;
 
 const GROUPS: [GroupId; 6] = [GroupId(1), GroupId(2), GroupId(3), GroupId(4), GroupId(5), GroupId(6)];
 
