@@ -224,7 +224,7 @@ impl Peers {
         self.leading.coalesced.iter().map(|(_, ack)| ack.received()).fold(self.now, MonoTime::max)
     }
 
-    /// Cancels the outstanding request to quiesce, because a follower that may have agreed has woken.
+    /// Cancels the outstanding request to quiesce, so that the followers get heartbeats again.
     pub(crate) fn cancel_quiesce_request(&mut self) {
         self.leading.quiesce_request = None;
     }
@@ -237,6 +237,11 @@ impl Peers {
     /// Whether a replica acknowledged a heartbeat sent in the last `ms`.
     pub(super) fn responded_within(&self, replica: ReplicaId, ms: u64) -> bool {
         self.seen(replica).is_some_and(|sent| self.latest() < sent.plus_ms(ms))
+    }
+
+    /// Whether a replica has acknowledged a heartbeat sent after this time, and has not fallen silent since.
+    pub(super) fn has_acknowledged(&self, replica: ReplicaId, since: MonoTime) -> bool {
+        self.seen(replica) > Some(since) && !self.is_silent(replica, UNREACHABLE_MS)
     }
 
     /// Whether a replica has acknowledged no heartbeat for `ms`, although it had the chance.

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use lockgate_wire::replication::{Envelope, Message, Position};
-use lockgate_wire::{MonoTime, NodeId, ReplicaId};
+use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
+use raft::eraftpb::MessageType;
 use raft::{ProgressState, StateRole};
 
-use super::Group;
 use super::peers::Peers;
-use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS};
+use super::{Group, Outgoing};
+use crate::election::ELECTION_TICKS_MIN;
 use crate::host::RemoteHost;
 
-/// How often an idle leader asks its followers to quiesce.
-const QUIESCE_INTERVAL_TICKS: u64 = 50;
-
-/// A request to all followers to quiesce. The next heartbeat wakes them, and so cancels it.
+/// An idle leader's request to its followers to quiesce. It stays open while the group is idle.
 pub(super) struct QuiesceRequest {
-    sent: MonoTime,
+    /// The first heartbeat that found the group idle. It may wake followers, whose notices cancel the request. They
+    /// arrive before the response to the second heartbeat, so the request is sent only after that.
+    since: MonoTime,
     agreed: BTreeMap<ReplicaId, RemoteHost>,
 }
 
@@ -28,17 +28,19 @@ impl Group {
         let is_awaited = self.records.live.configuration.members().any(|replica| peers.node_of(replica) == Some(node));
         if is_awaited {
             peers.leading.silence_from = now;
+            peers.cancel_quiesce_request();
         }
         is_awaited
     }
 
-    /// Whether this replica leads other replicas, and the log has been idle for a while.
+    /// Whether this replica leads other replicas, and has had no proposal for a while or since its election.
     pub(crate) fn leads_idle_log(&self) -> bool {
-        let is_idle = |peers: &Peers| peers.leading.committed.older() == self.node.last_index();
+        let (first, last) = (self.leadership.first(), self.node.last_index());
+        let is_idle = |peers: &Peers| first.max(peers.leading.committed.older()) == last;
         self.leadership.leads() && self.peers.as_deref().is_some_and(is_idle)
     }
 
-    /// Whether this replica leads, the log has been idle for a while, and all reachable followers are caught up.
+    /// Whether this replica leads an idle log, and all reachable followers are caught up.
     fn is_idle(&self) -> bool {
         let Some(peers) = &self.peers else { return false };
         let last = self.node.last_index();
@@ -61,26 +63,46 @@ impl Group {
             && self.node.raft.prs().iter().all(lacks_nothing)
     }
 
-    /// Returns the requests to quiesce, if they are due. They are sent between two heartbeats.
-    pub(crate) fn request_quiesce(&mut self, by: u64) -> Vec<(NodeId, Envelope)> {
-        let Some(peers) = &mut self.peers else { return Vec::new() };
-        let since_heartbeat = self.node.raft.heartbeat_elapsed();
-        if since_heartbeat == 0 {
-            peers.cancel_quiesce_request();
+    /// Replaces the heartbeats of this tick with requests to quiesce, once a heartbeat has told every reachable follower
+    /// all that it needs to agree.
+    ///
+    /// A heartbeat would wake the followers that have agreed. If responses took longer than the heartbeat interval, as
+    /// from an overloaded host, no group would then quiesce, and their heartbeats would sustain the overload.
+    pub(super) fn request_quiesce(&mut self, by: u64, outgoing: &mut Outgoing) {
+        let is_idle = self.is_idle();
+        let peers = self.peers.as_deref_mut().expect("only a group with peers is ticked");
+        if !is_idle {
+            return peers.cancel_quiesce_request();
         }
-        let is_due = self.leadership.leads()
-            && since_heartbeat == 1
-            && peers.ticks % QUIESCE_INTERVAL_TICKS < HEARTBEAT_TICKS as u64;
-        if !is_due || !self.is_idle() {
-            return Vec::new();
-        }
-        let peers = self.peers.as_mut().expect("an idle group has peers");
         let sent = peers.now;
-        peers.leading.quiesce_request = Some(QuiesceRequest { sent, agreed: BTreeMap::new() });
-        let node = &self.node;
-        let request = |to| node.envelope_to(to, Message::Rest { last: node.end(), by, sent });
-        let others = self.records.live.configuration.members().filter(|replica| *replica != node.replica);
-        others.filter_map(|to| Some((peers.node_of(to)?, request(to)))).collect()
+        let new = || QuiesceRequest { since: sent, agreed: BTreeMap::new() };
+        let since = peers.leading.quiesce_request.get_or_insert_with(new).since;
+        let (node, members) = (&mut self.node, &self.records.live.configuration);
+        let (own, last) = (node.replica, node.end());
+        let is_asked = |replica: &ReplicaId| *replica != own && !peers.is_unreachable(members, *replica);
+        let can_agree = |replica: ReplicaId| {
+            peers.has_acknowledged(replica, since)
+                && node.raft.prs().get(replica.0).is_some_and(|progress| progress.committed_index == last.index.0)
+        };
+        if !members.members().filter(is_asked).all(can_agree) {
+            return;
+        }
+        node.raft.msgs.retain(|one| one.get_msg_type() != MessageType::MsgHeartbeat || !is_asked(&ReplicaId(one.to)));
+        for to in members.members().filter(is_asked) {
+            let remote = peers.node_of(to).expect("a follower that has responded has a route");
+            outgoing.entry(remote).or_default().push(node.envelope_to(to, Message::Rest { last, by, sent }));
+        }
+    }
+
+    /// Wakes the followers of a leader that has just stepped down during its request. Those that have agreed would not
+    /// miss it while its host leads other groups.
+    pub(super) fn send_final_heartbeats(&self, outgoing: &mut Outgoing) {
+        let peers = self.peers.as_deref().expect("only a group with peers is ticked");
+        for to in self.configuration().members().filter(|replica| *replica != self.node.replica) {
+            let Some(remote) = peers.node_of(to) else { continue };
+            let heartbeat = Message::Heartbeat { commit: LogIndex(0), everywhere: peers.everywhere, sent: peers.now };
+            outgoing.entry(remote).or_default().push(self.node.envelope_to(to, heartbeat));
+        }
     }
 
     /// Whether this replica follows the sender of the request, and has exactly its log.
@@ -111,16 +133,20 @@ impl Group {
         remote: RemoteHost,
         sent: MonoTime,
     ) -> Option<BTreeMap<ReplicaId, RemoteHost>> {
-        if envelope.to != self.node.replica || self.leadership.term() != Some(envelope.term) || !self.is_idle() {
+        if envelope.to != self.node.replica || self.leadership.term() != Some(envelope.term) {
             return None;
         }
+        let is_idle = self.is_idle();
         let members = &self.records.live.configuration;
-        let peers = self.peers.as_mut()?;
+        let peers = self.peers.as_mut().filter(|peers| sent <= peers.now)?;
+        // The follower withholds its vote as after a heartbeat.
+        self.node.raft.mut_prs().get_mut(envelope.from.0)?.recent_active = true;
+        peers.record_heartbeat_ack(envelope.from, sent);
         let others = members.members().filter(|replica| *replica != self.node.replica);
         let (unreachable, reachable): (Vec<ReplicaId>, Vec<ReplicaId>) =
             others.partition(|other| peers.is_unreachable(members, *other));
         let is_majority = 2 * unreachable.len() < members.voters.len();
-        let request = peers.leading.quiesce_request.as_mut().filter(|request| request.sent == sent)?;
+        let request = peers.leading.quiesce_request.as_mut().filter(|request| is_idle && request.since < sent)?;
         request.agreed.insert(envelope.from, remote);
         if !is_majority || !reachable.iter().all(|other| request.agreed.contains_key(other)) {
             return None;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::replication::{Election, Envelope, LogEntry, Message, Position};
-use lockgate_wire::{LogIndex, NodeId, Term};
+use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
 use raft::{ProgressState, StateRole};
 
 use super::Group;
@@ -128,6 +128,8 @@ impl Group {
                 }
             }
             Message::VoteRequest { election, last: theirs, priority, .. } => {
+                // The candidate has not taken a request to quiesce for a heartbeat.
+                peers.cancel_quiesce_request();
                 // Priority should only break ties between equal logs. The library also applies it when this log is
                 // longer by entries that a later term has overruled, so two replicas could reject each other forever.
                 // Priority is also waived for a transfer target, after a missed election (the preferred leader may be
@@ -251,16 +253,20 @@ impl Group {
         assert!(matches!(self.admit(envelope), Ok(true)), "group {}: a steady heartbeat was refused", self.node.group);
         if let Message::Heartbeat { sent, .. } = envelope.message {
             self.node.raft.election_elapsed = 0;
-            let has_room = space.has(self.durability.journal());
-            let seen =
-                Message::HeartbeatSeen { commit: committed, sent, has_room, would_lead: self.candidacy.would_lead() };
-            outgoing.entry(node).or_default().push(self.node.envelope_to(from, seen));
+            outgoing.entry(node).or_default().push(self.heartbeat_response(from, sent, space));
         } else if let Message::HeartbeatSeen { commit, .. } = envelope.message {
             let progress = self.node.raft.mut_prs().get_mut(from.0).expect("the follower has caught up");
             progress.update_committed(commit.0);
             progress.recent_active = true;
         }
         true
+    }
+
+    /// A settled follower's response to a heartbeat that changes nothing.
+    pub(crate) fn heartbeat_response(&self, to: ReplicaId, sent: MonoTime, space: Space) -> Envelope {
+        let commit = LogIndex(self.node.raft.raft_log.committed);
+        let (has_room, would_lead) = (space.has(self.durability.journal()), self.candidacy.would_lead());
+        self.node.envelope_to(to, Message::HeartbeatSeen { commit, sent, has_room, would_lead })
     }
 
     /// Handles a message that was not sent or is known to be lost. Replication restarts from the follower's match

@@ -13,10 +13,11 @@ use super::{Eligibility, Group, Outgoing};
 use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS};
 
 impl Group {
-    /// Advances one tick. `sending` lists the nodes that are sending a large message. Returns true if the group has
-    /// work.
+    /// Advances one tick on the host with the number `host`. `sending` lists the nodes that are sending a large message.
+    /// Returns true if the group has work.
     pub(crate) fn tick(
         &mut self,
+        host: u64,
         now: MonoTime,
         sending: &BTreeMap<NodeId, MonoTime>,
         outgoing: &mut Outgoing,
@@ -64,6 +65,7 @@ impl Group {
             return false;
         }
         let before = self.node.end();
+        let asks_to_quiesce = self.peers.as_deref().is_some_and(|peers| peers.leading.quiesce_request.is_some());
         if is_leader {
             self.tick_leader();
             if self.candidacy.eligibility == Eligibility::Ineligible {
@@ -76,6 +78,11 @@ impl Group {
         }
         self.node.tick();
         self.stepped(before);
+        if self.leadership.leads() && self.node.raft.heartbeat_elapsed() == 0 {
+            self.request_quiesce(host, outgoing);
+        } else if asks_to_quiesce && !self.leadership.leads() {
+            self.send_final_heartbeats(outgoing);
+        }
         self.send_steady_heartbeats(outgoing);
         // The next round sends the request to a transfer target.
         let has_work = |peers: &Peers| {

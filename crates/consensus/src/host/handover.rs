@@ -51,7 +51,7 @@ impl Host {
             waiting.shrink_to_fit();
         }
         for (group, to) in due {
-            // Whoever still wants a transfer that is skipped or fails asks again.
+            // The caller retries a transfer that is skipped or fails.
             if self.is_leader(group) && self.is_willing(group, to) {
                 let _ = self.transfer_in_turn(group, to);
             }

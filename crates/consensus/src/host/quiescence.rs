@@ -2,8 +2,9 @@
 //! the heartbeats of all groups that one leads and the other follows. See "Quiescence" in
 //! `docs/internals/replication.md`.
 //!
-//! A leader with an idle log and caught-up followers asks them to quiesce. A follower that agrees treats each coalesced
-//! heartbeat as one from its leader. Once all have agreed, the leader quiesces too. Any other activity wakes the group.
+//! A leader with an idle log and caught-up followers asks them to quiesce, in place of its heartbeats. A follower that
+//! agrees treats each further request and each coalesced heartbeat as a heartbeat from its leader. Once all have agreed,
+//! the leader quiesces too. Any other activity wakes the group.
 //!
 //! A group can quiesce without an unreachable minority of its voters. It wakes when their node reconnects, or when they
 //! request votes because they hear no leader.
@@ -283,6 +284,8 @@ impl Host {
         leaders.notices.retain(|(_, woken)| *woken != group);
         leaders.groups.insert(group);
         let response = state.node.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
+        // The leader keeps what it last heard of this follower's space and eligibility until the group wakes.
+        let status = (!state.is_quiesced).then(|| state.heartbeat_response(envelope.from, sent, self.space));
         state.quiesce_as_follower();
         if let Some(Role::Followed(_, since)) =
             quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks))
@@ -291,7 +294,7 @@ impl Host {
         }
         quiescence.expiries.insert(expiry(group, quiescence.ticks));
         self.ticking.remove(&group);
-        self.outgoing.entry(from).or_default().push(response);
+        self.outgoing.entry(from).or_default().extend(status.into_iter().chain([response]));
     }
 
     /// Handles a follower's agreement to quiesce. The leader quiesces with the last one.

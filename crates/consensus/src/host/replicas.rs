@@ -10,6 +10,7 @@ use lockgate_storage::journal::JournalKind;
 use lockgate_wire::replication::{Envelope, LogEntry, Message, Position};
 use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
+use super::quiescence::IDLE_BURST;
 use super::{Host, recovered_log, schedule, suspects_of};
 use crate::election::{LONG_MESSAGE_MS, SENDING_MS, TICK_MS};
 use crate::group::{Group, OFFSET_BYTES, offer_snapshot};
@@ -237,11 +238,8 @@ impl Host {
         self.sending.retain(|_, until| now < *until);
         for group in &self.ticking {
             let Some(state) = self.groups.get_mut(group) else { continue };
-            if state.tick(now, &self.sending, &mut self.outgoing) {
+            if state.tick(self.seed, now, &self.sending, &mut self.outgoing) {
                 schedule(&mut self.scheduled, state, *group);
-            }
-            for (node, envelope) in state.request_quiesce(self.seed) {
-                self.outgoing.entry(node).or_default().push(envelope);
             }
         }
         self.tick_quiesced(now);
@@ -398,10 +396,11 @@ impl Host {
     }
 
     /// Steps down in the groups that lack a lease, if their followers on these nodes can elect a leader. For a host whose
-    /// links are too slow for a transfer.
+    /// links are too slow for a transfer. The caller repeats it, since only some idle groups step down at once.
     pub fn resign_for(&mut self, now: MonoTime, nodes: &[NodeId]) {
         let resigning = self.groups.iter().filter(|(_, state)| state.should_resign_for(now, nodes));
-        let groups: Vec<GroupId> = resigning.map(|(group, _)| *group).collect();
+        let (idle, busy): (Vec<_>, Vec<_>) = resigning.partition(|(_, state)| state.is_quiesced);
+        let groups = Vec::from_iter(busy.iter().chain(idle.iter().take(IDLE_BURST)).map(|(group, _)| **group));
         for group in groups {
             self.with(group, Group::resign);
         }

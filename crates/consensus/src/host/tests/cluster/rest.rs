@@ -1,6 +1,9 @@
 //! Quiescence.
 
+use std::collections::VecDeque;
+
 use super::*;
+use crate::group::Group;
 
 mod away;
 mod many;
@@ -39,6 +42,90 @@ fn one_heartbeat_between_two_nodes_stands_for_all_groups_that_rest() {
             cluster.run_until("it is committed", 50, |cluster| cluster.checker.has(group, proposed));
         }
         assert!(cluster.heartbeats_in_a_second()[0] > 0);
+    }
+}
+
+#[test]
+fn a_group_without_proposals_quiesces_within_a_few_heartbeats_of_its_election() {
+    for seed in 0..10 {
+        let mut cluster = Cluster::new(seed, 3, &[(GROUPS[0], Synced)]);
+        let leader = cluster.wait_for_leader(GROUPS[0]);
+        cluster.run_until("it quiesces", 500, |cluster| cluster.is_quiesced(leader, GROUPS[0]));
+    }
+}
+
+impl Cluster {
+    /// Runs while the messages on a link take `delay_ms` longer, or are lost. The group must keep its lease.
+    fn run_with_link(&mut self, ms: u64, group: GroupId, link: SlowLink) {
+        let SlowLink { from, to, delay_ms, loses } = link;
+        let mut in_flight = VecDeque::new();
+        self.held.insert((from, to), Vec::new());
+        for _ in 0..ms {
+            self.run_ms(1);
+            in_flight.push_back(std::mem::take(self.held.get_mut(&(from, to)).unwrap()));
+            for frame in in_flight.drain(..in_flight.len().saturating_sub(delay_ms)).flatten() {
+                if !replication::decode(frame.clone()).unwrap().iter().any(|one| loses(&one.message)) {
+                    self.arrives(from, to, frame);
+                }
+            }
+            assert_eq!(self.leader(group), Some(to), "delay {delay_ms}");
+        }
+    }
+}
+
+struct SlowLink {
+    from: NodeId,
+    to: NodeId,
+    delay_ms: usize,
+    loses: fn(&Message) -> bool,
+}
+
+/// A group that has woken, its leader, and its followers.
+fn woken_group(seed: u64) -> (Cluster, GroupId, NodeId, Vec<NodeId>) {
+    let mut cluster = at_rest(seed);
+    let (leader, group) = one_of_several(&cluster);
+    let followers = Vec::from_iter(cluster.nodes.keys().copied().filter(|node| *node != leader));
+    cluster.run_ms(seed * 20);
+    cluster.wake(leader, group);
+    (cluster, group, leader, followers)
+}
+
+/// The same while one follower has agreed to quiesce, and the agreements of the other are lost.
+fn half_quiesced_group(seed: u64) -> (Cluster, GroupId, NodeId, Vec<NodeId>) {
+    let (mut cluster, group, leader, followers) = woken_group(seed);
+    let loses = |message: &Message| matches!(message, Message::Rests { .. });
+    cluster.run_with_link(1_500, group, SlowLink { from: followers[0], to: leader, delay_ms: 0, loses });
+    assert!(!cluster.is_quiesced(leader, group) && cluster.is_quiesced(followers[1], group), "seed {seed}");
+    (cluster, group, leader, followers)
+}
+
+#[test]
+fn a_group_quiesces_whatever_the_round_trip_to_a_follower() {
+    for (seed, delay_ms) in (0..5).flat_map(|seed| [30, 50, 70, 90, 150].map(|delay_ms| (seed, delay_ms))) {
+        let (mut cluster, group, leader, followers) = woken_group(seed);
+        cluster.run_with_link(2_000, group, SlowLink { from: followers[0], to: leader, delay_ms, loses: |_| false });
+        assert!(cluster.nodes.keys().all(|node| cluster.is_quiesced(*node, group)), "seed {seed}, delay {delay_ms}");
+    }
+}
+
+#[test]
+fn a_leader_that_steps_down_wakes_the_followers_that_have_agreed() {
+    for seed in 0..5 {
+        let (mut cluster, group, leader, followers) = half_quiesced_group(seed);
+        cluster.node(leader).running().host.with(group, Group::resign);
+        cluster.run_until("it wakes", 150, |cluster| !cluster.is_quiesced(followers[1], group));
+    }
+}
+
+#[test]
+fn a_leader_learns_that_a_follower_avoids_leadership_between_two_requests_to_quiesce() {
+    for seed in 0..5 {
+        let (mut cluster, group, leader, followers) = half_quiesced_group(seed);
+        cluster.node(followers[1]).running().host.set_avoids_leadership(group, true);
+        cluster.heal();
+        cluster.run_ms(1_000);
+        let host = &cluster.node(leader).running().host;
+        assert_eq!(host.followers(group).filter(|follower| !follower.would_lead).count(), 1, "seed {seed}");
     }
 }
 

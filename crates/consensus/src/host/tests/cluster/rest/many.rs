@@ -48,3 +48,12 @@ fn a_change_of_eligibility_wakes_all_groups_in_turn() {
         led.iter().all(|group| cluster.leader(*group).is_some_and(|leader| leader != node))
     });
 }
+
+#[test]
+fn idle_groups_resign_in_turn() {
+    let (mut cluster, node, _) = many_at_rest();
+    let others = Vec::from_iter(cluster.nodes.keys().copied().filter(|other| *other != node));
+    let now = cluster.nodes[&node].clock(cluster.now);
+    cluster.node(node).running().host.resign_for(now.plus_ms(crate::LEASE_MS), &others);
+    assert_eq!(awake(&mut cluster, node), IDLE_BURST);
+}
