@@ -49,6 +49,11 @@ impl MaintenanceSchedule {
         self.is_quiet
     }
 
+    /// False if the last maintenance was certainly before this time.
+    pub(super) fn may_have_run_since(self, time: MonoTime) -> bool {
+        self.next > time
+    }
+
     pub(super) fn keeps_tail(self, now: MonoTime) -> bool {
         now.ms_since(self.active_at) < TAIL_KEPT_MS
     }

@@ -85,8 +85,9 @@ impl Shard {
 
     pub(super) fn extend_view_lease(&mut self, lease: ViewLease) {
         self.core.env.clock_lead_ms = lease.clock_lead_ms;
-        if std::mem::replace(&mut self.core.env.view_lease_end, lease.until) <= self.core.env.now.mono {
-            self.core.replicas.wake(|_| true);
+        let ended = std::mem::replace(&mut self.core.env.view_lease_end, lease.until);
+        if ended <= self.core.env.now.mono {
+            dormancy::wake_after_view_lease_gap(&mut self.core.replicas, ended);
         }
     }
 

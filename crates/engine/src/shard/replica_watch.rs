@@ -61,9 +61,8 @@ impl ReplicaWatch {
         gone.for_each(|node| router.leaders.lost_if_leading(node));
         if peers.slow_links().next().is_some() {
             dormancy::wake_replicated_leaders(cx.replicas);
-        } else {
-            dormancy::follow_quiesced(cx.env, cx.raft, cx.replicas, &router.leaders);
         }
+        dormancy::follow_quiesced(cx.env, cx.raft, cx.replicas, &router.leaders);
         let health = cx.replicas.health();
         let leaderless = health.leaderless_resignations(cx.raft, &router.leaders);
         let all = || health.resignations(cx.raft);

@@ -132,6 +132,21 @@ fn idle_replicated_partitions_are_not_visited_and_still_count() {
 }
 
 #[test]
+fn a_short_gap_in_the_view_lease_wakes_no_idle_partition() {
+    let mut rig = Rig::new(Cluster::new(3, 2), PARTITIONS);
+    rig.cluster.advance(120_000);
+    let has_lease = |cluster: &mut Cluster| cluster.node(0).shards[1].probe().deleting_view().is_some();
+    // Renewals come from the first shard.
+    rig.cluster.node(0).hold_mesh = true;
+    rig.cluster.until(|cluster| !has_lease(cluster));
+    let before = rig.cluster.node(0).metrics(1).partition.maintained;
+    rig.cluster.node(0).release();
+    rig.cluster.until(has_lease);
+    let visits = rig.cluster.node(0).metrics(1).partition.maintained - before;
+    assert!(visits < u64::from(PARTITIONS / 10), "{visits}");
+}
+
+#[test]
 fn idle_replicated_partitions_are_dormant_again_after_a_crash() {
     let mut rig = Rig::new(Cluster::new(3, 1), PARTITIONS);
     rig.publish(0, 0, "a");

@@ -3,6 +3,7 @@
 use lockgate_engine_base::api::metrics::Sample;
 use lockgate_engine_base::config::limits::IDLE_MAINTENANCE_MS_MAX;
 use lockgate_engine_base::runtime::{Env, Leaders, Outbox, Raft};
+use lockgate_wire::MonoTime;
 
 use super::Replicas;
 use crate::partition::pressure::Pressure;
@@ -32,6 +33,12 @@ pub fn follow_woken(env: &Env, raft: &mut Raft, replicas: &mut Replicas) {
 /// Wakes the leaders of replicated partitions. Behind a slow link, a group stays quiesced without its lease.
 pub fn wake_replicated_leaders(replicas: &mut Replicas) {
     replicas.wake(|one| one.dormant.is_some_and(|dormant| dormant.followers > 0));
+}
+
+/// Visits the partitions that may have postponed work since the view lease `ended`. An overloaded node loses that lease
+/// too, so waking all of them would sustain the overload.
+pub fn wake_after_view_lease_gap(replicas: &mut Replicas, ended: MonoTime) {
+    replicas.wake(|one| one.dormant.is_none() || one.schedule.may_have_run_since(ended));
 }
 
 /// Wakes the partitions that may have to free space for their tenant or for the disk.
