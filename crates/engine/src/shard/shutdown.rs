@@ -140,12 +140,12 @@ impl Shutdown {
                 if is_late {
                     self.warn_of_drain_timeout(env, outbox, parts);
                 }
-                if is_late || self.is_settled(outbox, raft, parts) || self.has_only_a_backlog(env, outbox, raft, parts)
-                {
+                if is_late || self.is_settled(outbox, raft, parts) || self.has_only_a_backlog(env, outbox, parts) {
                     return Some(Action::End);
                 }
             }
             Step::Ending => {
+                parts.store.journals.sync_now(env, outbox, raft);
                 if is_late || parts.store.journals.has_ended(raft) {
                     outbox.outputs.push(Output::Stopped);
                     self.step = Step::Stopped;
@@ -179,12 +179,12 @@ impl Shutdown {
         outbox.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = \"{ms}ms\"): {left}"));
     }
 
-    /// With thousands of partitions, their checkpoints alone would exceed the drain timeout.
-    fn has_only_a_backlog(&self, env: &Env, outbox: &Outbox, raft: &Raft, parts: &Parts<'_>) -> bool {
+    /// With thousands of partitions, their checkpoints alone would exceed the drain timeout. The journals may never be
+    /// idle either, because those partitions hold elections. Their end marks follow whatever they are writing.
+    fn has_only_a_backlog(&self, env: &Env, outbox: &Outbox, parts: &Parts<'_>) -> bool {
         self.backlog_until <= env.now.mono
             && outbox.files.len() > SHUTDOWN_BACKLOG_OPERATIONS
             && parts.replicas.partitions.values().all(Partition::has_no_requests)
-            && parts.store.journals.is_settled(raft)
             && parts.sessions.are_settled()
     }
 

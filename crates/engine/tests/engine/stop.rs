@@ -1,6 +1,7 @@
 //! The orderly stop: what was taken is answered, what is new is refused, the next start is short.
 
 use lockgate_engine::Input;
+use lockgate_engine::limits::{SHUTDOWN_BACKLOG_MS, SHUTDOWN_BACKLOG_OPERATIONS};
 use lockgate_engine_testkit::{Cluster, FaultyDisk, Node, Rig, batch, config, publish, subscribe};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::start_position::At;
@@ -288,18 +289,37 @@ fn a_node_writes_nothing_down_for_its_next_start_before_others_lead() {
 fn a_shutdown_abandons_a_long_backlog_of_checkpoints_and_loses_nothing() {
     let mut node = Node::new(1);
     let c = node.connect(0);
-    let partitions = 2 * lockgate_engine::limits::SHUTDOWN_BACKLOG_OPERATIONS as u32;
+    let partitions = 2 * SHUTDOWN_BACKLOG_OPERATIONS as u32;
     let topic = node.create_topic(c, "orders", partitions, &[]);
     for partition in 0..partitions {
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
     }
     node.hold_upkeep = true;
     node.begin_stop();
-    node.advance(lockgate_engine::limits::SHUTDOWN_BACKLOG_MS + 100);
+    node.advance(SHUTDOWN_BACKLOG_MS + 100);
     assert_eq!(node.stopped, 1);
     let mut node = node.crash();
     let c = node.connect(0);
     assert!((0..partitions).all(|partition| node.read_all(c, topic, partition, 0).len() == 1));
+}
+
+#[test]
+fn a_shutdown_abandons_its_backlog_although_the_journal_is_busy() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 2 * SHUTDOWN_BACKLOG_OPERATIONS as u32);
+    rig.cluster.advance(5_000);
+    rig.cluster.node(0).hold_upkeep = true;
+    rig.cluster.node(0).begin_stop();
+    rig.cluster.advance(1_500);
+    // The catalog's log continues during a shutdown.
+    rig.cluster.node(0).hold_journal = true;
+    rig.cluster.create_topic(1, rig.connections[1], "late", 1);
+    let client = rig.connections[0];
+    assert!(!rig.cluster.node(0).closed.contains(&client));
+    rig.cluster.advance(SHUTDOWN_BACKLOG_MS);
+    assert!(rig.cluster.node(0).closed.contains(&client) && rig.cluster.node(0).stopped == 0);
+    rig.cluster.node(0).release();
+    rig.cluster.until(|cluster| cluster.node(0).stopped == 1);
+    assert!(rig.cluster.node(0).recovery_report(0).ended_cleanly);
 }
 
 #[test]
