@@ -49,6 +49,7 @@ pub(super) struct Heartbeats {
 pub(super) struct Response {
     at: MonoTime,
     pub(super) leader: Option<NodeId>,
+    is_rejection: bool,
     pub(super) catalog_version: u64,
     pub(super) position: proto::CatalogPosition,
     pub(super) lineage: u64,
@@ -129,7 +130,8 @@ impl Heartbeats {
         let lineage = ok.lineage;
         let has_database = ok.has_database;
         let position = ok.position.unwrap_or(proto::CatalogPosition { version: catalog_version, ..Default::default() });
-        let response = Response { at: now, leader, catalog_version, position, lineage, has_database };
+        let is_rejection = ok.rejection.is_some();
+        let response = Response { at: now, leader, is_rejection, catalog_version, position, lineage, has_database };
         self.responses.insert(from, response);
         self.routed_version = self.routed_version.max(ok.routed_version);
         // After a recovery, a fenced leader may still respond. The recovered catalog has the higher version.
@@ -165,10 +167,11 @@ impl Heartbeats {
         (is_recent(cx, response) && cx.is_reachable(leader) && !self.has_resigned(leader)).then_some(leader)
     }
 
-    /// Whether this node responded as the leader and has since denied it. A leader does not announce that it steps down.
+    /// Whether a node that was announced or has responded as the leader denies it. A leader does not announce that it
+    /// steps down. A rejection names no leader, also when it comes from one.
     pub(super) fn has_resigned(&self, node: NodeId) -> bool {
-        self.confirmed.is_some_and(|(leader, _)| leader == node)
-            && self.responses.get(&node).is_some_and(|last| last.leader != Some(node))
+        let was_confirmed = self.confirmed.is_some_and(|(leader, _)| leader == node);
+        self.responses.get(&node).is_some_and(|last| last.leader != Some(node) && (was_confirmed || !last.is_rejection))
     }
 
     /// A peer's last response, if it is recent.
@@ -217,4 +220,22 @@ impl Heartbeats {
 
 fn is_recent(cx: &Context<'_>, response: Response) -> bool {
     cx.env.now.mono.ms_since(response.at) < cx.env.node.limits.cluster.heartbeat_response_ms()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announced_leader_that_never_responded_as_one_can_deny_it() {
+        let node = NodeId(1);
+        let has_resigned = |leader, is_rejection| {
+            let (at, position) = Default::default();
+            let last =
+                Response { at, leader, is_rejection, catalog_version: 1, position, lineage: 1, has_database: false };
+            Heartbeats { responses: [(node, last)].into(), ..Heartbeats::default() }.has_resigned(node)
+        };
+        assert!(has_resigned(None, false));
+        assert!(!has_resigned(Some(node), false) && !has_resigned(None, true));
+    }
 }
