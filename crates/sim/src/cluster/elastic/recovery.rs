@@ -135,8 +135,8 @@ impl Cluster {
         if cluster.catalog_leader == 0 {
             // Only the first recovery is necessary, and a second one elsewhere could split the cluster.
             if self.catalog.epoch == 0 && self.incident.returns_at.is_none() {
-                let node = cluster.answered_by as usize - 1;
-                self.request_at(node, proto::RecoverCatalog { dry_run: false });
+                // Like the CLI, it tries every node. The one with the newest copy may relay its descriptions.
+                self.request(proto::RecoverCatalog { dry_run: false });
             }
             return;
         }
