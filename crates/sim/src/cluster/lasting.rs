@@ -133,7 +133,7 @@ impl Lasting {
         for (invariant, text) in [(PROGRESS, stalled), (LEASES, jobs.lost_lease.take())] {
             cluster.enforce(invariant, text.map(describe).map_or(Ok(()), Err));
         }
-        if let Some(at) = self.amqp.as_ref().and_then(|progress| progress.at()) {
+        if let Some(at) = self.amqp.as_ref().and_then(|progress| progress.at()).filter(|_| can_route(cluster, fault)) {
             let verdict = amqp_clients_progress::check(at, fault.since, now);
             cluster.enforce(amqp_clients_progress::NAME, verdict.map_err(describe));
         }
@@ -201,6 +201,12 @@ impl Lasting {
 fn job_partitions(cluster: &Cluster) -> impl Iterator<Item = PartitionId> {
     let topic = cluster.board.jobs.queue.expect("the workers have opened their queue");
     (0..JOB_PARTITIONS).map(move |partition| PartitionId { topic, partition })
+}
+
+/// Whether a public broker is left that can follow the catalog, as AMQP's routing requires.
+fn can_route(cluster: &Cluster, fault: Fault) -> bool {
+    let mut others = cluster.machines_with(Duty::Member).into_iter().filter(|node| *node != fault.node);
+    fault.kind != Kind::FrozenDisk || others.any(|node| cluster.plan.layout.is_public(node))
 }
 
 /// Such a node stays ready when it is isolated, because its clients would be worse off elsewhere.
