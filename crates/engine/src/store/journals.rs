@@ -14,7 +14,7 @@ use lockgate_wire::MonoTime;
 use super::buffered_sync::BufferedSync;
 use super::journal_end::JournalEnd;
 use super::sharing::{Placements, due_entries};
-use super::slow_disk::SlowDisk;
+use super::slow_disk::{SlowDisk, device_end};
 use super::writes::{Ended, Started, Writes};
 use super::{JOURNALS, express};
 
@@ -191,7 +191,7 @@ impl JournalIo {
             // It is later than the write's start if the machine was suspended.
             let since = raft.writing[slot].expect("a write is in flight");
             raft.writing[slot] = self.writes[slot].oldest_start().map(|next| next.max(since));
-            self.slow_disk.written(since, now);
+            self.slow_disk.written(since, device_end(since, now, device_us));
             replicas.journal_written();
             let had_failed = raft.journals.get(kind).poison().is_some();
             if kind == JournalKind::Synced {

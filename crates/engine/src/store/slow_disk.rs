@@ -24,6 +24,11 @@ struct Period {
     fastest_ms: u64,
 }
 
+/// When the device completed a write. A busy shard learns that only `now`, which is not the disk's fault.
+pub(super) fn device_end(started: MonoTime, now: MonoTime, device_us: Option<u64>) -> MonoTime {
+    device_us.map_or(now, |us| now.min(started.plus_ms(us / 1_000)))
+}
+
 /// The recent write latency of a journal, and until when its disk counts as slow.
 #[derive(Default)]
 pub(crate) struct SlowDisk {
@@ -46,7 +51,8 @@ impl SlowDisk {
             self.latency_ms = period.fastest_ms;
             self.period = None;
         }
-        if ms >= SLOW_WRITE_MS {
+        // A write that an overlapping one has outlasted adds nothing.
+        if ms >= SLOW_WRITE_MS && now >= self.last.1 {
             let remaining_ms = self.total_ms.saturating_sub(started.ms_since(self.last.1) / DECAY_DIVISOR);
             // Overlapping writes wait for the same pause.
             let counted_ms = now.ms_since(started.max(self.last.1)).min(COUNTED_MS_MAX);
@@ -79,6 +85,16 @@ mod tests {
         let end = MonoTime(0).plus_ms(COUNTED_MS_MAX);
         (0..4).for_each(|_| disk.written(MonoTime(0), end));
         assert_eq!(disk.write_ms(end), None);
+    }
+
+    #[test]
+    fn long_rounds_do_not_make_a_fast_device_slow() {
+        for (device_us, expected) in [(1_000, 0), (400_000, 400)] {
+            let mut disk = SlowDisk::default();
+            let at = |write: u64| MonoTime(0).plus_ms(400 * write);
+            (0..20).for_each(|write| disk.written(at(write), device_end(at(write), at(write + 1), Some(device_us))));
+            assert_eq!(disk.sustained_ms(at(20)), expected);
+        }
     }
 
     #[test]
