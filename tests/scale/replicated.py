@@ -20,7 +20,7 @@ BUSY_TOPIC = "busy"
 BUSY_PARTITIONS = 6
 PARTITIONS_PER_TOPIC = 1000
 PAUSE_SECONDS = 0.02
-# Idle partitions quiesce after a second. A failure should find them in that state.
+# Idle partitions quiesce within two seconds. A failure should find them in that state.
 QUIET_SECONDS = 3
 # Above this share of a core, a node is still creating directories or catching up.
 QUIET_SHARE_MAX = 0.2

@@ -22,12 +22,12 @@ pub(super) struct QuiesceRequest {
 
 impl Group {
     /// Handles a restored link to a node. Returns true if this leader has a follower there, which gets a new grace
-    /// period to respond.
+    /// period to respond. In a quiesced group, that begins when it wakes.
     pub(crate) fn node_reconnected(&mut self, node: NodeId, now: MonoTime) -> bool {
         let Some(peers) = self.peers.as_mut().filter(|_| self.leadership.leads()) else { return false };
         let is_awaited = self.records.live.configuration.members().any(|replica| peers.node_of(replica) == Some(node));
         if is_awaited {
-            peers.leading.silence_from = now;
+            peers.leading.silence_from = if self.is_quiesced { MonoTime(u64::MAX) } else { now };
             peers.cancel_quiesce_request();
         }
         is_awaited
@@ -158,6 +158,7 @@ impl Group {
     pub(crate) fn wake_as_leader(&mut self, now: MonoTime) {
         if let Some(peers) = &mut self.peers {
             peers.now = now;
+            peers.leading.silence_from = peers.leading.silence_from.min(now);
             peers.end_coalesced_acks();
         }
         self.node.ping();

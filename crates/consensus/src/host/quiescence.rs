@@ -15,7 +15,8 @@
 //! and does not respond.
 //!
 //! The loss of a host strands the groups that are quiesced with it. Thousands of elections at once would delay those of
-//! the busy groups, so only a few wake at once, and the others gradually after the first elections.
+//! the busy groups, so only a few wake at once, and the others gradually after the first elections. Its return wakes
+//! them at the same pace, although all of its replicas request votes at once.
 //!
 //! Followers wake after about a minute regardless of heartbeats. Otherwise a group abandoned by its leader would stay
 //! quiesced forever.
@@ -57,9 +58,12 @@ pub(super) struct Quiescence {
     leaders: BTreeMap<RemoteHost, Leaders>,
     /// The groups followed here, by the tick at which they wake regardless.
     expiries: BTreeSet<(u64, GroupId)>,
-    /// The groups that have to wake because a link has broken or the eligibility has changed, each with whether it can
-    /// wait for the others.
+    /// The groups that have to wake because a link or the eligibility has changed, or a member hears no leader. Each
+    /// has whether it can wait for the others.
     to_wake: BTreeSet<(bool, GroupId)>,
+    /// The last group that had its turn among those that can wait. A member that cannot hear its leader queues its
+    /// groups again and again, which must not starve the others.
+    last_turn: GroupId,
     /// The tick since which stranded groups are waiting to wake.
     stranded_since: Option<u64>,
     /// The groups that have woken since the engine last asked.
@@ -203,7 +207,7 @@ impl Host {
 
     /// Wakes the next groups whose remote host is silent, or that have to wake. Those that need a leader go first.
     fn wake_stranded(&mut self) {
-        let Quiescence { to_wake, leaders, followers, ticks, stranded_since, .. } = &mut self.quiescence;
+        let Quiescence { to_wake, last_turn, leaders, followers, ticks, stranded_since, .. } = &mut self.quiescence;
         let count = match *stranded_since {
             None => IDLE_BURST,
             Some(since) if *ticks - since < ELECTION_TICKS_MAX as u64 => 0,
@@ -212,20 +216,38 @@ impl Host {
         let is_silent = |since: u64| *ticks - since >= SILENCE_TICKS;
         let followed = leaders.values().filter(|leaders| is_silent(leaders.heard)).flat_map(|leaders| &leaders.groups);
         let led = followers.values().filter(|one| is_silent(one.responded_at)).flat_map(|one| one.groups.keys());
-        let stranded = followed.chain(to_wake.iter().map(|(_, group)| group)).chain(led);
+        let (first, turn) = ((true, GroupId(0)), (true, *last_turn));
+        let queued =
+            to_wake.range(..first).chain(to_wake.range((Excluded(turn), Unbounded))).chain(to_wake.range(first..=turn));
+        let stranded = followed.chain(queued.map(|(_, group)| group)).chain(led);
         let mut groups: Vec<GroupId> = stranded.copied().take(count + 1).collect();
         *stranded_since = (groups.len() > count).then(|| stranded_since.unwrap_or(*ticks));
         groups.truncate(count);
+        *last_turn = groups.iter().copied().rfind(|group| to_wake.contains(&(true, *group))).unwrap_or(*last_turn);
         groups.into_iter().for_each(|group| self.wake(group));
     }
 
-    /// Wakes all groups that are led here and have a replica on this node, since they may have quiesced without it.
+    /// Starts to wake the groups that are led here and have a replica on this node, since they may have quiesced without
+    /// it.
     pub(super) fn wake_leaders_of(&mut self, node: NodeId) {
-        let now = self.quiescence.now;
-        let awaiting =
-            self.groups.iter_mut().filter_map(|(group, state)| state.node_reconnected(node, now).then_some(*group));
-        let groups: Vec<GroupId> = awaiting.collect();
-        groups.into_iter().for_each(|group| self.wake(group));
+        for (group, state) in self.groups.iter_mut() {
+            if state.node_reconnected(node, self.quiescence.now) && state.is_quiesced {
+                self.quiescence.to_wake.insert((true, *group));
+            }
+        }
+        self.wake_stranded();
+    }
+
+    /// Lets a quiesced group that still has its leader wake in turn for a pre-vote, which it would deny. Returns false
+    /// if the request has to be handled now.
+    pub(super) fn postpone_pre_vote(&mut self, group: GroupId) -> bool {
+        let Quiescence { groups, leaders, to_wake, ticks, .. } = &mut self.quiescence;
+        let has_leader = groups.get(&group).is_some_and(|role| match role {
+            Role::Led(_) => true,
+            Role::Followed(remote, _) => *ticks - leaders[remote].heard < 2 * HEARTBEAT_TICKS as u64,
+        });
+        to_wake.extend(has_leader.then_some((true, group)));
+        has_leader
     }
 
     /// Starts to wake all groups, the leaders first.

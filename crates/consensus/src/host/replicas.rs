@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::replication::{Envelope, LogEntry, Message, Position};
+use lockgate_wire::replication::{Election, Envelope, LogEntry, Message, Position};
 use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
 use super::quiescence::IDLE_BURST;
@@ -153,6 +153,7 @@ impl Host {
             Message::Rests { .. } => self.on_follower_quiesced(from, &envelope),
             Message::Pulse { .. } => self.on_coalesced_heartbeat(from, &envelope),
             Message::PulseSeen { .. } => self.on_coalesced_ack(from, envelope),
+            Message::VoteRequest { election: Election::Pre, .. } if self.postpone_pre_vote(envelope.group) => {}
             _ => {
                 let state = self.groups.get_mut(&envelope.group);
                 if !state.is_some_and(|state| state.step_steady(from, &mut envelope, self.space, &mut self.outgoing)) {
@@ -192,7 +193,7 @@ impl Host {
         }
     }
 
-    /// Reports a restored link to a node. Local leaders send heartbeats to their followers there immediately.
+    /// Reports a restored link to a node. Local leaders send heartbeats to their followers there, idle ones in turn.
     pub fn connected(&mut self, node: NodeId) {
         self.wake_leaders_of(node);
     }
@@ -314,6 +315,11 @@ impl Host {
     /// entries learns that from the leader's engine instead ([`Event::SnapshotNeeded`](crate::Event::SnapshotNeeded)).
     pub fn lacks_committed(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(Group::lacks_committed)
+    }
+
+    /// Whether this replica knows no leader of its current term.
+    pub fn lacks_leader(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|state| state.node.raft.leader_id == raft::INVALID_ID)
     }
 
     /// The group's applied configuration.

@@ -76,7 +76,7 @@ impl ReplicaWatch {
         self.lag_watch.check(cx.env, cx.raft, cx.replicas);
         self.lease_watch.check(cx.env, cx.raft, cx.replicas);
         let awaited = || peers.without_inbound_link(cx.env);
-        self.catch_up.check(cx.env, cx.raft, cx.replicas, awaited);
+        self.catch_up.check(cx.env, cx.raft, cx.replicas, &router.leaders, awaited);
         cx.replicas.set_aside.check_removal(cx.outbox);
         contradiction::record_state_commits(cx.raft, cx.replicas);
         let mut reports = cx.replicas.replacement_reports(cx.env, cx.raft, wants_space(cx.raft, cx.replicas));

@@ -176,6 +176,19 @@ fn idle_partitions_elect_their_leaders_after_the_busy_ones() {
 }
 
 #[test]
+fn a_restarted_node_is_not_ready_until_each_leader_has_contacted_it() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    rig.cluster.kill(2);
+    rig.cluster.advance(10_000);
+    rig.cluster.loses = Some((2, |envelope| envelope.group != lockgate_engine_base::config::placement::METADATA_GROUP));
+    rig.cluster.restart(2);
+    rig.cluster.advance(6_000);
+    assert!(rig.cluster.node(2).shards[0].catching_up().is_some());
+    rig.cluster.loses = None;
+    rig.cluster.until(|cluster| cluster.node(2).shards[0].catching_up().is_none());
+}
+
+#[test]
 fn dormant_partitions_report_the_loss_of_their_replicas() {
     let mut rig = idle_cluster();
     rig.cluster.kill(2);

@@ -12,6 +12,7 @@ use lockgate_engine_base::config::limits::{
 };
 use lockgate_engine_base::config::placement::METADATA_SHARD;
 use lockgate_engine_base::runtime::{Env, Leaders, Outbox, Raft};
+use lockgate_engine_log::replica::Phase;
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId, Term};
 use rustc_hash::FxHashMap;
@@ -378,14 +379,28 @@ impl CatchUp {
 
     /// At the first check, leaders may not have reported what is missing yet. A node that leads must be ready, because
     /// clients need it.
-    pub fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas, awaited: impl FnOnce() -> Option<NodeId>) {
+    pub fn check(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        replicas: &Replicas,
+        leaders: &Leaders,
+        awaited: impl FnOnce() -> Option<NodeId>,
+    ) {
         let Some(since) = self.since else { return };
         let is_connected = std::mem::replace(&mut self.awaited, awaited()).or(self.awaited).is_none();
         let waited_ms = env.now.mono.ms_since(since);
         let mut partitions = replicas.partitions.awake();
+        // The leaders of idle partitions take turns to contact this node.
+        let is_unheard = |one: &Partition| {
+            one.replica.phase == Phase::Following
+                && raft.host.lacks_leader(one.replica.group)
+                && leaders.of(one.id).is_some()
+        };
         self.lagging =
             partitions.clone().filter(|partition| partition.receiver.is_catching_up(raft, &partition.replica)).count();
-        let has_all = is_connected && self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;
+        let has_all =
+            is_connected && self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS && !partitions.clone().any(is_unheard);
         if has_all
             || waited_ms >= CATCH_UP_MS
             || partitions.any(|one| one.replica.is_serving() && !raft.host.is_sole(one.replica.group))

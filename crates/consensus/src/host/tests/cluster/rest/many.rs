@@ -4,9 +4,13 @@ use super::*;
 use crate::Eligibility;
 use crate::host::quiescence::IDLE_BURST;
 
-/// Three nodes with quiesced groups, and a node with the groups that it leads.
 fn many_at_rest() -> (Cluster, NodeId, Vec<GroupId>) {
-    let groups = Vec::from_iter((1..=4 * IDLE_BURST as u64).map(|group| (GroupId(group), Synced)));
+    at_rest_with(4 * IDLE_BURST)
+}
+
+/// Three nodes with quiesced groups, and a node with the groups that it leads.
+fn at_rest_with(count: usize) -> (Cluster, NodeId, Vec<GroupId>) {
+    let groups = Vec::from_iter((1..=count as u64).map(|group| (GroupId(group), Synced)));
     let mut cluster = Cluster::new(0, 3, &groups);
     cluster.run_until("all are quiesced", 20_000, |cluster| {
         let is_at_rest = |node: &Node| node.process.as_ref().unwrap().host.ticking.is_empty();
@@ -56,4 +60,23 @@ fn idle_groups_resign_in_turn() {
     let now = cluster.nodes[&node].clock(cluster.now);
     cluster.node(node).running().host.resign_for(now.plus_ms(crate::LEASE_MS), &others);
     assert_eq!(awake(&mut cluster, node), IDLE_BURST);
+}
+
+#[test]
+fn a_node_that_returns_wakes_the_idle_groups_in_turn() {
+    const COUNT: usize = 8 * IDLE_BURST;
+    let (mut cluster, away, _) = at_rest_with(COUNT);
+    let others = Vec::from_iter(cluster.nodes.keys().copied().filter(|other| *other != away));
+    let is_at_rest = |cluster: &Cluster, node| cluster.nodes[&node].process.as_ref().unwrap().host.ticking.is_empty();
+    cluster.crash(away);
+    cluster.run_ms(2_000);
+    cluster.run_until("the others quiesce", 20_000, |cluster| others.iter().all(|node| is_at_rest(cluster, *node)));
+    cluster.start(away);
+    others.iter().for_each(|node| cluster.node(*node).running().host.connected(away));
+    for _ in 0..400 {
+        cluster.run_ms(10);
+        let awake = awake(&mut cluster, others[0]);
+        assert!(awake < 3 * COUNT / 4, "{awake}");
+    }
+    assert!(cluster.nodes.keys().all(|node| is_at_rest(&cluster, *node)));
 }
