@@ -49,6 +49,7 @@ impl Trigger {
 
 /// Starts the thread, which ends when the result is dropped.
 pub(crate) fn start(status: Arc<NodeStatus>, limit_bytes: u64) -> io::Result<Sender<()>> {
+    allow_splitting_huge_pages();
     let (guard, dropped) = bounded(0);
     std::thread::Builder::new().name("trimmer".into()).spawn(move || {
         let pools = &status.memory.pools;
@@ -79,6 +80,12 @@ pub(crate) fn follow() {
     if FOLLOWED.replace(trims) != trims {
         release_pages();
     }
+}
+
+/// By default, mimalloc releases only whole huge pages, which keeps a fifth more memory resident for a cache.
+fn allow_splitting_huge_pages() {
+    // SAFETY: it takes no pointer, and the options are atomic.
+    unsafe { libmimalloc_sys::mi_option_set_default(libmimalloc_sys::mi_option_allow_thp, 1) }
 }
 
 fn release_pages() {
