@@ -51,12 +51,13 @@ class Run:
     arguments: argparse.Namespace
 
     @contextlib.contextmanager
-    def broker(self, url: str | None) -> Iterator[Node]:
+    def broker(self, url: str | None, **overrides: str) -> Iterator[Node]:
         """A new broker, whose backups are off without a URL. Its data is deleted afterwards, unless the block fails."""
         settings = {
             "backup_interval": f"{INTERVAL_SECONDS}s",
             "journal_file_bytes": "64MiB",
             "journal_sharing": "never",
+            **overrides,
         }
         with standalone(self.directory / unique("broker"), replace(self.access, url=url), **settings) as node:
             yield node
@@ -165,7 +166,8 @@ def transfer(run: Run, size_mib: int) -> Transfer:
         backup_peak_mib = peak_mib(source)
         download_rate = size_bytes / download_seconds(run, f"{PREFIX}/{size_mib}/")
 
-        with run.broker(None) as target:
+        # Recent records fill spare memory, and would hide what the restore needs.
+        with run.broker(None, limits_recent_records="off") as target:
             start = time.monotonic()
             restore = run_long(target, "backup", "restore", "--from", url, "--point", point)
             restore_rate, restore_peak_mib = size_bytes / (time.monotonic() - start), peak_mib(target)
