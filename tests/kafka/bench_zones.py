@@ -49,8 +49,15 @@ class Workload:
         self.backlog, self.live = cluster.topic_led_by(LEADER), cluster.topic_led_by(LEADER)
         self.backlog_records, self.live_records = megabytes * 10**6 // SIZE // 64 * 64, seconds * RATE
         self.live_load = ["--rate", RATE, "--batch-records", BATCH_RECORDS, "--records", self.live_records]
-        bench(self.direct, "produce", self.backlog, "--batch-records", 64, "--records", self.backlog_records)
-        cluster.sync()
+        # A follower keeps recent records only if it has had a reader. Both paths have one, and so read from memory.
+        self.extend_backlog(64)
+        for path in (self.cluster, self.direct):
+            self.native_rate(path)
+        self.extend_backlog(self.backlog_records - 64)
+
+    def extend_backlog(self, records: int) -> None:
+        bench(self.direct, "produce", self.backlog, "--batch-records", 64, "--records", records)
+        self.cluster.sync()
 
     def native_rate(self, path: Cluster) -> float:
         return float(bench(path, "consume", self.backlog)["records_per_second"])
