@@ -5,12 +5,13 @@ from collections.abc import Callable
 from harness.context import Context
 from harness.model import Figure, Group, Report, Row, at_least, at_most, below, number, pair, per_second, plain
 
-BACKLOG, QUICK_BACKLOG = 10_000_000, 2_000_000
+# The resident set varies by about 10 MB, so a smaller backlog cannot resolve a few bytes per message.
+BACKLOG = 10_000_000
 TEMPORARY_QUEUES, QUICK_TEMPORARY_QUEUES = 100_000, 10_000
 
 
 def queue(context: Context) -> Report:
-    backlog = (QUICK_BACKLOG if context.is_quick else BACKLOG) // context.shrink
+    backlog = BACKLOG // context.shrink
     return context.bench("queue", "--backlog", backlog, "--records", 1_000_000 // context.shrink)
 
 
