@@ -27,6 +27,9 @@ const LIBRDKAFKA_TIMEOUT_MS: u64 = 60_000;
 const LIBRDKAFKA_PIPELINE_BYTES: u64 = 16 << 20;
 /// Kafka's default `socket.receive.buffer.bytes`. Requests would age in an autotuned buffer.
 const RECEIVE_BUFFER_BYTES: usize = 100 << 10;
+/// The buffer is limited after a hold of this length, which fills it and closes the TCP window. With an open window, the
+/// kernel would drop what exceeds the new limit, and the sender's retransmissions would back off for many seconds.
+const FILL_MS: u64 = 500;
 /// The resolution of a backlog's history.
 const STEP_MS: u64 = 1_000;
 /// A backlog ends when nothing has been throttled for this long.
@@ -48,7 +51,7 @@ pub(crate) struct Backlog {
     own_paid_at: MonoTime,
     /// Earlier values of `passed_bytes`. The next request was not sent before the first of these times.
     history: VecDeque<(MonoTime, u64)>,
-    /// Set by the first long pause, to whether the buffer has yet to be limited.
+    /// Set by the first long hold, to whether the buffer has yet to be limited.
     limits_buffer: Option<bool>,
 }
 
@@ -85,7 +88,9 @@ impl Backlog {
 
     /// An upper bound for the age of the next request.
     fn age_ms(&mut self, now: MonoTime) -> u64 {
-        if now.ms_since(self.throttled_at) >= CAUGHT_UP_MS {
+        // librdkafka does not pause, so its silence may be a stalled connection in which requests keep aging.
+        let caught_up_ms = if self.is_librdkafka { LIBRDKAFKA_TIMEOUT_MS } else { CAUGHT_UP_MS };
+        if now.ms_since(self.throttled_at) >= caught_up_ms {
             self.history.clear();
         }
         if self.history.back().is_none_or(|(at, _)| now.ms_since(*at) >= STEP_MS) {
@@ -104,12 +109,11 @@ impl Backlog {
         if let Some(credit) = &mut self.delivery {
             credit.passed(now, bytes, debt_ms);
         }
-        let delay_ms = held_ms + debt_ms;
         self.passed_bytes += bytes;
-        if delay_ms > 0 {
+        if held_ms + debt_ms > 0 {
             self.throttled_at = now;
         }
-        if delay_ms >= STEP_MS && self.is_librdkafka {
+        if held_ms >= FILL_MS && self.is_librdkafka {
             self.limits_buffer.get_or_insert(true);
         }
     }
@@ -201,5 +205,34 @@ impl Clearance {
         let now = cx.clock.now();
         cx.with(|state| state.backlog.passed(now, bytes, now.ms_since(start), state.throttle_ms as u64));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn librdkafka() -> Backlog {
+        let mut backlog = Backlog::default();
+        backlog.identify(b"librdkafka");
+        backlog
+    }
+
+    #[test]
+    fn requests_keep_aging_while_a_throttled_connection_is_stalled() {
+        let (mut backlog, start) = (librdkafka(), MonoTime(100_000));
+        assert_eq!(backlog.age_ms(start), 0);
+        backlog.passed(start.plus_ms(8_000), 100_000, 8_000, 1_000);
+        assert_eq!(backlog.age_ms(start.plus_ms(21_000)), 21_000);
+        assert_eq!(backlog.age_ms(start.plus_ms(8_000 + LIBRDKAFKA_TIMEOUT_MS)), 0);
+    }
+
+    #[test]
+    fn the_buffer_is_limited_only_after_a_hold_has_filled_it() {
+        let mut backlog = librdkafka();
+        backlog.passed(MonoTime(0), 1_000_000, 0, 9_000);
+        assert_eq!(backlog.take_buffer_limit(), None);
+        backlog.passed(MonoTime(9_000), 1_000_000, 9_000, 10_000);
+        assert_eq!([(); 2].map(|()| backlog.take_buffer_limit()), [Some(RECEIVE_BUFFER_BYTES), None]);
     }
 }

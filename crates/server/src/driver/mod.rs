@@ -43,7 +43,7 @@ pub(crate) trait Handler {
     fn may_read(&mut self, connection: ConnectionId) -> bool;
     /// The largest frame that the connection may send right now.
     fn frame_limit(&self, connection: ConnectionId) -> u32;
-    /// A new limit for the kernel's receive buffer of a paused connection.
+    /// A new limit for the kernel's receive buffer. Called when a pause begins, and before the first read after it.
     fn take_buffer_limit(&mut self, _connection: ConnectionId) -> Option<usize> {
         None
     }

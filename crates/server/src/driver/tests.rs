@@ -108,6 +108,8 @@ struct Recorder {
     paused: BTreeSet<ConnectionId>,
     /// Connections for which `may_read` was called.
     asked: BTreeSet<ConnectionId>,
+    /// For each call of `take_buffer_limit`: the frames so far, and whether the connection was paused.
+    limited_after: BTreeSet<(usize, bool)>,
     /// Pause a connection after each of its frames.
     one_by_one: bool,
     /// The time spent on each frame.
@@ -129,6 +131,10 @@ impl Handler for Recorder {
     }
     fn frame_limit(&self, _connection: ConnectionId) -> u32 {
         self.limit
+    }
+    fn take_buffer_limit(&mut self, connection: ConnectionId) -> Option<usize> {
+        self.limited_after.insert((self.frames.len(), self.paused.contains(&connection)));
+        None
     }
     fn certified(&mut self, _connection: ConnectionId, _names: std::sync::Arc<[String]>) {}
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
@@ -340,6 +346,7 @@ fn a_paused_connection_keeps_its_bytes_until_it_is_resumed<K: Kernel>(mut world:
         world.until("the next frame", |recorder| recorder.frames.len() == n);
         (0..5).for_each(|_| world.round());
         assert_eq!(world.recorder.frames.len(), n);
+        assert!(world.recorder.limited_after.contains(&(n - 1, false)), "a buffer's limit precedes the next read");
     }
 }
 

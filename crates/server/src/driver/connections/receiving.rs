@@ -110,12 +110,15 @@ impl<S: Socket> Connections<S> {
             if is_resp && *frames > 0 && !connection.is_readable && !connection.incoming.has_partial_frame() {
                 return false;
             }
+            let was_paused = connection.paused;
             connection.paused = admitted.is_none() && !handler.may_read(id);
+            if (was_paused || connection.paused)
+                && let Some(bytes) = handler.take_buffer_limit(id)
+            {
+                // A failure only makes the backpressure weaker.
+                let _ = connection.transport.socket.limit_receive_buffer(bytes);
+            }
             if connection.paused {
-                if let Some(bytes) = handler.take_buffer_limit(id) {
-                    // A failure only makes the backpressure weaker.
-                    let _ = connection.transport.socket.limit_receive_buffer(bytes);
-                }
                 return false;
             }
             let is_check_due = *frames > 0 && frames.is_multiple_of(FRAMES_PER_CLOCK_CHECK);
