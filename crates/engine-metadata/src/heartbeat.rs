@@ -202,10 +202,11 @@ impl Heartbeats {
         self.unconfirmed_since.map_or(0, |since| now.ms_since(since))
     }
 
-    /// Whether the controller has been told that this node routes no more, so that no change has to wait for it.
+    /// Whether the catalog has recorded the shutdown, and the controller knows that this node routes no more. Otherwise
+    /// the node would be declared dead, and changes would wait for it.
     pub(super) fn has_reported_stop(&self, env: &Env) -> bool {
         let view = &env.view;
-        let is_awaited = view.has_features(LEVEL_1) && view.nodes.len() > 1 && view.amqp.version > 0;
+        let is_awaited = view.has_features(LEVEL_1) && view.nodes.len() > 1;
         // A removed node gets no further view.
         let own = view.nodes.get(&env.node.node).filter(|own| is_awaited && !own.is_being_removed());
         own.is_none_or(|own| !may_route(view, own) && self.reported.0 >= view.version)

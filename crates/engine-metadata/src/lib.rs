@@ -447,7 +447,7 @@ impl Metadata {
         self.database.as_mut()?.leadership_change(&self.controller)
     }
 
-    /// Whether the controller has been told that this node routes no more.
+    /// Whether the catalog has recorded this node's shutdown.
     pub fn has_reported_stop(&self, env: &Env) -> bool {
         self.heartbeats.has_reported_stop(env)
     }

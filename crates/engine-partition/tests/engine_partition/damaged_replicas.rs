@@ -81,8 +81,9 @@ fn place(kind: &str, earlier: &FaultyDisk, now: &FaultyDisk) -> (String, usize) 
         Some((path.clone(), (0..bytes.len()).rfind(|at| bytes[*at] != 0 && old.get(*at) != Some(&bytes[*at]))?))
     });
     changed.unwrap_or_else(|| {
-        // Only the newest checkpoint of the catalog is read.
-        let chosen = if kind == CATALOG { files.last_key_value() } else { files.first_key_value() };
+        // Only the newest checkpoint is read.
+        let is_checkpoint = [CHECKPOINT, CATALOG].contains(&kind);
+        let chosen = if is_checkpoint { files.last_key_value() } else { files.first_key_value() };
         let (path, bytes) = chosen.expect("there is one");
         (path.clone(), bytes.len() / 2)
     })

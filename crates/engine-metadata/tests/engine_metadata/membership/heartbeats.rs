@@ -40,6 +40,18 @@ fn a_graceful_shutdown_is_not_counted_as_a_failure() {
 }
 
 #[test]
+fn a_graceful_shutdown_of_the_catalog_leader_is_not_counted_as_a_failure() {
+    let mut cluster = founders();
+    cluster.advance(10_000);
+    let old = cluster.status(0).catalog_leader as usize - 1;
+    // Its journals can then end before it learns of its successor.
+    cluster.slow_links = (vec![old], 30);
+    cluster.stop(old);
+    cluster.advance(5_000);
+    assert_eq!(cluster.status((old + 1) % 3).nodes[old].state(), NodeState::Left);
+}
+
+#[test]
 fn a_new_catalog_leader_declares_only_the_silent_node_dead() {
     let mut cluster = founders();
     cluster.advance(10_000);
