@@ -65,7 +65,9 @@ pub use lockgate_engine_partition::recovery::resharding::{
     FollowError, MoveError, Moved, SetMismatch, find_set_mismatch, follow_shard_count,
 };
 pub use lockgate_engine_partition::recovery::shard_file::SHARD_FILE;
-pub use lockgate_engine_partition::recovery::{RecoveredShard, RecoveryReport, recover, set_aside};
+pub use lockgate_engine_partition::recovery::{
+    RecoveredShard, RecoveryJob, RecoveryReport, RecoveryWorkers, recover, recover_with, set_aside,
+};
 pub use lockgate_engine_session::session::ConnectionUse;
 
 pub use relocation::MovingSession;

@@ -46,12 +46,11 @@ pub(crate) fn recover_files(
     id: PartitionId,
     group: &mut RecoveredGroup,
     beyond: Beyond,
-    surveyed: Option<Survey>,
+    mut survey: Survey,
     caches: &CacheMemory,
     report: &mut RecoveryReport,
 ) -> Result<RecoveredFiles, RecoveryError> {
     let last = group.last_index();
-    let mut survey = survey(disk, id, group, beyond, surveyed)?;
     let (Restored { account, state }, checkpoints) = restore(disk, id, caches, report)?;
     // A snapshot transfer begins with an empty stage.
     if beyond != Beyond::Copied {
@@ -99,7 +98,7 @@ pub(super) fn taken_for_damage(id: PartitionId, why: RecoveryError) -> RecoveryE
 }
 
 /// Surveys the valid part of a partition's segments, which must include everything that the journal refers to.
-fn survey(
+pub(super) fn survey(
     disk: &dyn Disk,
     id: PartitionId,
     group: &RecoveredGroup,

@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_consensus::{BUFFERED_MARK, Recovery, SuspectGroup};
 use lockgate_engine_base::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
 use lockgate_engine_base::memory::caches::CacheMemory;
-use lockgate_engine_log::log::segment_config;
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::Disk;
 use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::journal::{self, Damage, JournalKind, Lost, RecordKind, Recovered, RecoveredRecord};
-use lockgate_storage::segment::{self, Limit, Segments, Survey};
-use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
+use lockgate_storage::segment::Survey;
+use lockgate_wire::{GroupId, PartitionId, ReplicaId, ShardId};
 
+use super::coverage::{Coverage, Identified};
 use super::doubts::{self, Doubts};
-use super::files::{is_being_copied, is_unreadable};
 use super::state::Replays;
+use super::workers::{self, BATCH_PARTITIONS, RecoveryWorkers};
 use super::{RecoveryError, RecoveryReport, Tag, journal_end, shard_file};
 
 /// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the groups.
@@ -39,20 +38,22 @@ pub(crate) struct ReadJournals {
     pub(crate) report: RecoveryReport,
 }
 
-/// Reads a shard's journals from `disk`, and makes their ends durable.
+/// Reads a shard's journals, and makes their ends durable.
 pub(crate) fn read_journals(
-    disk: &dyn Disk,
+    workers: &dyn RecoveryWorkers,
     node: &NodeConfig,
     shard: ShardId,
     caches: &CacheMemory,
 ) -> Result<ReadJournals, RecoveryError> {
+    let disk = workers.disk();
     let mut journals = Journals {
-        disk,
+        workers,
         caches,
         replays: Replays::default(),
         groups: Recovery::new(),
         marked: BTreeSet::new(),
         surveyed: BTreeMap::new(),
+        uncovered: Vec::new(),
         unidentified_bytes: 0,
         unidentified: None,
         identified: BTreeSet::new(),
@@ -164,7 +165,7 @@ impl ReadJournals {
 
 /// Both journals of a shard while they are read.
 struct Journals<'a> {
-    disk: &'a dyn Disk,
+    workers: &'a dyn RecoveryWorkers,
     caches: &'a CacheMemory,
     replays: Replays,
     groups: Recovery,
@@ -172,6 +173,8 @@ struct Journals<'a> {
     marked: BTreeSet<GroupId>,
     /// Segments surveyed during the read, to determine which entries need not stay in memory.
     surveyed: BTreeMap<GroupId, Survey>,
+    /// The replicas whose [`Coverage`] is not known yet. They are collected so that their reads can overlap.
+    uncovered: Vec<Identified>,
     unidentified_bytes: usize,
     /// The partitions that checkpoints name, and whether they have records; `None` until that is needed.
     unidentified: Option<BTreeMap<(GroupId, ReplicaId), (PartitionId, bool)>>,
@@ -189,7 +192,7 @@ impl Journals<'_> {
         report: &mut RecoveryReport,
     ) -> Result<Recovered, RecoveryError> {
         let mut failed = None;
-        let disk = self.disk;
+        let disk = self.workers.disk();
         let config = node.journal(shard, kind);
         let examined = journal::examine(disk, &config, &mut |record| {
             if failed.is_none() {
@@ -199,6 +202,7 @@ impl Journals<'_> {
         if let Some(error) = failed {
             return Err(error);
         }
+        self.drop_covered_entries()?;
         if kind == JournalKind::Synced {
             self.doubts = Doubts::load(disk, node, shard, || self.groups.terms())?;
             if !self.doubts.is_empty() && node.peers.is_some() {
@@ -238,9 +242,10 @@ impl Journals<'_> {
             return None;
         }
         let unidentified = self.unidentified.get_or_insert_with(|| {
-            let directories = self.disk.list(PARTITIONS_DIRECTORY).unwrap_or_default();
+            let disk = self.workers.disk();
+            let directories = disk.list(PARTITIONS_DIRECTORY).unwrap_or_default();
             let all = directories.iter().filter_map(|entry| partition_of_directory(&entry.name));
-            all.filter_map(|id| Some((checkpoint::peek_newest(self.disk, &partition_directory(id))?, id)))
+            all.filter_map(|id| Some((checkpoint::peek_newest(disk, &partition_directory(id))?, id)))
                 .map(|(header, id)| ((header.group, header.replica), (id, header.next_offset.0 > 0)))
                 .collect()
         });
@@ -263,13 +268,16 @@ impl Journals<'_> {
         if is_first_tag && !self.identified.contains(&(group, replica)) {
             partition = self.groups.tag(group, replica).and_then(Tag::decode).map(|tag| tag.partition);
         }
-        if let Some(id) = partition {
-            let from = match self.held_up_to(group, id, kind != RecordKind::Bootstrap || self.marked.contains(&group)) {
-                // This must not block other partitions. Opening the partition later reports the error.
-                Err(RecoveryError::Disk(error)) if is_unreadable(&error) => LogIndex(0),
-                held => held?,
-            };
-            self.groups.keep_from(group, replica, from);
+        if let Some(partition) = partition {
+            let may_be_buffered = kind != RecordKind::Bootstrap || self.marked.contains(&group);
+            self.uncovered.push(Identified { group, replica, partition, may_be_buffered });
+        }
+        // An entry with data must not be held or charged if the files already have it.
+        let has_data = || self.groups.last_entry(group, replica).is_some_and(|entry| !entry.data.is_empty());
+        let is_entry = matches!(kind, RecordKind::Entry | RecordKind::ExternalEntry);
+        let is_needed = is_entry && self.uncovered.iter().any(|waiting| waiting.group == group) && has_data();
+        if is_needed || self.uncovered.len() == BATCH_PARTITIONS {
+            self.drop_covered_entries()?;
         }
         if kind == RecordKind::Entry {
             self.replays.charge(self.caches, &mut self.groups, (group, replica));
@@ -277,39 +285,15 @@ impl Journals<'_> {
         Ok(())
     }
 
-    /// Entries before it are in the partition's segments and in its checkpoint, and need not be held in memory while the
-    /// journal is read. It is one before the last that both have: replaying may begin with that one, and needs the term
-    /// before it. That stays true if what is now at the segments' end turns out to be beyond the journal's, and is cut: what
-    /// comes before it is there. Files that cannot be used hold nothing here; opening them later says why.
-    fn held_up_to(
-        &mut self,
-        group: GroupId,
-        id: PartitionId,
-        may_be_buffered: bool,
-    ) -> Result<LogIndex, RecoveryError> {
-        let directory = partition_directory(id);
-        // During a snapshot transfer the files are ahead of the journal.
-        if is_being_copied(self.disk, &directory)? {
-            return Ok(LogIndex(0));
+    /// Finds the [`Coverage`] of the replicas that wait for it.
+    fn drop_covered_entries(&mut self) -> Result<(), RecoveryError> {
+        let replicas = std::mem::take(&mut self.uncovered);
+        let coverages = workers::map(self.workers, replicas.clone(), Coverage::find);
+        for (Identified { group, replica, .. }, coverage) in replicas.into_iter().zip(coverages) {
+            let Coverage { keep_from, survey } = coverage?;
+            self.groups.keep_from(group, replica, keep_from);
+            self.surveyed.extend(survey.map(|survey| (group, survey)));
         }
-        let header = match checkpoint::verify_newest(self.disk, &directory) {
-            Ok(loaded) => loaded.checkpoint.map(|(header, _)| header),
-            Err(error) if error.is_missing() => None,
-            Err(error) => return Err(error.into()),
-        };
-        let checkpoint = header.map_or(LogIndex(0), |header| header.index);
-        // What a buffered journal may have lost counts only where it is sealed.
-        let in_segments = if header.is_none_or(|header| header.next_offset.0 == 0) {
-            // No entry so far has a record, as in a cache.
-            checkpoint
-        } else if may_be_buffered {
-            segment::sealed_end(self.disk, &directory).map_or(LogIndex(0), |end| end.index)
-        } else {
-            let surveyed = Segments::survey(self.disk, segment_config(id, SEGMENT_BYTES_DEFAULT), Limit::None).ok();
-            let end = surveyed.as_ref().map_or(LogIndex(0), |surveyed| surveyed.confirmed_end().index);
-            self.surveyed.extend(surveyed.map(|surveyed| (group, surveyed)));
-            end
-        };
-        Ok(LogIndex(in_segments.min(checkpoint).0.saturating_sub(2)))
+        Ok(())
     }
 }

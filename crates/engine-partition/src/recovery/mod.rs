@@ -4,12 +4,14 @@
 //! never trusted beyond it.
 
 mod catalog;
+mod coverage;
 mod directories;
 mod doubts;
 mod files;
 pub mod journal_end;
 mod journals;
 mod offline;
+mod partitions;
 mod refusals;
 pub mod repair;
 pub mod resharding;
@@ -17,6 +19,7 @@ pub mod set_aside;
 pub mod shard_file;
 mod staged;
 mod state;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,10 +42,11 @@ use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, Shard
 use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata, remove_demoted};
 use self::directories::ExpectedShards;
 pub(crate) use self::doubts::{Doubts, GroupDoubt};
-use self::files::{Beyond, is_being_copied, recover_files, taken_for_damage};
 use self::journals::{ReadJournals, read_journals};
 pub use self::refusals::assigned;
 pub(crate) use self::refusals::{files_do_not_go_with, not_in_journal};
+use self::workers::Sequential;
+pub use self::workers::{RecoveryJob, RecoveryWorkers};
 
 /// A shard's recovered state.
 pub struct RecoveredShard {
@@ -222,10 +226,21 @@ pub fn recover(
     shard: ShardId,
     memory: &NodeMemory,
 ) -> Result<RecoveredShard, RecoveryError> {
+    recover_with(&Sequential(disk), node, shard, memory)
+}
+
+/// Like [`recover`], but the workers may read the files of several partitions at once.
+pub fn recover_with(
+    workers: &dyn RecoveryWorkers,
+    node: &NodeConfig,
+    shard: ShardId,
+    memory: &NodeMemory,
+) -> Result<RecoveredShard, RecoveryError> {
+    let disk = workers.disk();
     let caches = CacheMemory { budget: node.limits.cache_memory, accounts: memory.caches.clone() };
     let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
     let set_aside = set_aside::recover(disk, |report| report.last_shard(node).unwrap_or(home(report.id())) == shard)?;
-    let mut read = read_journals(disk, node, shard, &caches)?;
+    let mut read = read_journals(workers, node, shard, &caches)?;
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
     let mut metadata = None;
@@ -243,19 +258,16 @@ pub fn recover(
     }
     let suspects: Vec<_> = suspects.into_iter().map(|suspect| RecoveredSuspect::new(suspect, &read)).collect();
     let removed = read.groups.removed();
-    let mut partitions = Vec::new();
-    for group in std::mem::take(&mut read.groups).finish()? {
-        if group.group == METADATA_GROUP {
-            let replica = group.replica;
-            let can_be_replaced = can_be_replaced || has_peers(&group.configuration);
-            match recover_metadata(disk, group, &mut read.report) {
-                Ok(recovered) => metadata = Some(recovered),
-                Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
-            }
-        } else {
-            partitions.push(recover_partition(disk, group, &caches, &mut read)?);
+    let mut groups = std::mem::take(&mut read.groups).finish()?;
+    for group in groups.extract_if(.., |group| group.group == METADATA_GROUP) {
+        let replica = group.replica;
+        let can_be_replaced = can_be_replaced || has_peers(&group.configuration);
+        match recover_metadata(disk, group, &mut read.report) {
+            Ok(recovered) => metadata = Some(recovered),
+            Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
         }
     }
+    let partitions = partitions::recover(workers, groups, &caches, &mut read)?;
     // A node that joined with a full disk may have replicas although it could never store its view.
     let is_joiner = node.peers.as_ref().is_some_and(|peers| !peers.member.seeds.is_empty());
     let has_followed = followed.is_some() || (is_joiner && read.synced.records > 0);
@@ -305,48 +317,6 @@ pub fn recover(
         set_aside,
         report: read.report,
     })
-}
-
-/// Recovers the files of a partition that lost nothing in the journals.
-fn recover_partition(
-    disk: &dyn Disk,
-    mut group: RecoveredGroup,
-    caches: &CacheMemory,
-    read: &mut ReadJournals,
-) -> Result<RecoveredPartition, RecoveryError> {
-    let tag = Tag::decode(group.tag.clone()).ok_or_else(|| {
-        RecoveryError::Malformed(format!("group {}: its bootstrap record names no partition", group.group))
-    })?;
-    let is_marked = read.marked.contains(&group.group);
-    let surveyed = read.surveyed.remove(&group.group).filter(|_| !is_marked);
-    let beyond = is_being_copied(disk, &partition_directory(tag.partition)).map(|is_copied| match is_copied {
-        true => Beyond::Copied,
-        // A buffered journal without files never had any, or lost them all. Partition files ahead of it prove the loss.
-        false if is_marked && read.buffered.files > 0 => Beyond::Cut,
-        false => Beyond::Damage,
-    });
-    let beyond = read.undecided.remove(&group.group).map_or(beyond, Err);
-    let is_copied = matches!(beyond, Ok(Beyond::Copied));
-    let (replay, beyond) = match read.replays.take(tag.partition, caches, (group.group, group.replica)) {
-        Ok(replay) => (replay, beyond),
-        Err(error) => (None, Err(error)),
-    };
-    let files = beyond
-        .and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, caches, &mut read.report));
-    let can_be_replaced = group.configuration.members().count() > 2;
-    let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
-    // A replicated log receives only committed entries. A leader that knows this commit index can catch up lagging
-    // followers, even when it needs them to commit anything new.
-    if let Ok(RecoveredFiles { segments, state, .. }) = &files
-        && !group.configuration.is_only(group.replica)
-    {
-        group.was_applied(segments.end().index, segments.end().term);
-        group.was_applied(state.index, state.term);
-    }
-    // A buffered journal without a file had nothing to lose.
-    let is_cut_off = read.buffered.files > 0 && !read.buffered.ended_cleanly;
-    let found = Found { is_cut_off, repaired_in: group.accepted_in };
-    Ok(RecoveredPartition { tag, group, files, is_marked, is_copied, found, replay })
 }
 
 fn load(disk: &dyn Disk, directory: &str, report: &mut RecoveryReport) -> Result<checkpoint::Loaded, RecoveryError> {

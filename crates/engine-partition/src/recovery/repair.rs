@@ -34,12 +34,13 @@ use lockgate_storage::journal::{self, AppendRefused, Damage, Draft, JournalKind,
 use lockgate_storage::segment::{Limit, Segments, Survey};
 use lockgate_wire::{GroupId, LogIndex, Offset, PartitionId, ShardId};
 
-use super::files::{Beyond, recover_files, replay_from, require_readable};
+use super::files::{self, Beyond, recover_files, replay_from, require_readable};
 use super::journals::read_journals;
 use super::offline::{OfflineJournal, WriteError};
 use super::refusals::assigned;
 use super::resharding::{SetMismatch, find_set_mismatch};
 use super::staged::{drop_stale, forget_replaced};
+use super::workers::Sequential;
 use super::{RecoveryError, RecoveryReport, Tag, directories, recover};
 
 /// The partitions for which data loss may be accepted.
@@ -222,7 +223,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     if let Some(mismatch) = find_set_mismatch(disk, node)? {
         return Err(RepairError::JournalSet(mismatch));
     }
-    let mut read = read_journals(disk, node, shard, &CacheMemory::default())?;
+    let mut read = read_journals(&Sequential(disk), node, shard, &CacheMemory::default())?;
     let suspects = read.take_suspects();
     let damage = read.report.damage.clone();
     if suspects.is_empty() && !read.synced.suspects.has_gap() {
@@ -391,12 +392,13 @@ fn plan(
     let cut = find_cut(beyond.as_ref().unwrap_or(&segments), stated_end, &left, up_to);
     let accepted = left.accept(base, up_to);
     // Recover as the next startup will.
+    let surveyed = files::survey(trial, id, &left, Beyond::Cut, None)?;
     let files = recover_files(
         trial,
         id,
         &mut left,
         Beyond::Cut,
-        None,
+        surveyed,
         &CacheMemory::default(),
         &mut RecoveryReport::default(),
     )?;

@@ -12,6 +12,7 @@ mod failing_disks;
 mod leaderless;
 mod moving;
 mod older_copies;
+mod overlapping_recovery;
 mod recovery;
 mod repairs;
 mod replacement;

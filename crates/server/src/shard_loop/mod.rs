@@ -22,6 +22,7 @@ mod mesh_model;
 mod moving_connection;
 mod outbox;
 mod peers;
+mod recovery_threads;
 mod secrets;
 mod setup;
 mod synced_writers;
@@ -37,7 +38,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
-use lockgate_engine::{About, EventKind, Input, Level, NodeConfig, Output, RecoveryReport, Shard, recover};
+use lockgate_engine::{About, EventKind, Input, Level, NodeConfig, Output, RecoveryReport, Shard, recover_with};
 use lockgate_storage::journal::JournalKind;
 use lockgate_translators::Translators;
 use lockgate_wire::{ConnectionId, MonoTime, Now, ShardId};
@@ -60,6 +61,7 @@ use local_sessions::LocalSessions;
 use mesh::Mesh;
 use moving_connection::MovingConnection;
 use peers::Peers;
+use recovery_threads::RecoveryThreads;
 pub(crate) use setup::{ShardError, ShardSetup};
 use workers::WorkerContext;
 
@@ -82,7 +84,9 @@ const LOAD_PERIODS_MS: [u64; 2] = [100, 950];
 pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     setup.placement.enter(setup.id);
     let begin = Instant::now();
-    let recovered = recover(&*setup.disk, &setup.node, setup.id, &setup.status.memory).map_err(ShardError::Recovery)?;
+    let threads = RecoveryThreads { disk: &setup.disk, placement: &setup.placement, shard: setup.id };
+    let recovered =
+        recover_with(&threads, &setup.node, setup.id, &setup.status.memory).map_err(ShardError::Recovery)?;
     let RecoveryReport { journal_records, journal_bytes, ended_cleanly, findings, damage } = &recovered.report;
     for finding in findings {
         tracing::warn!(shard = setup.id.0, "{finding}");
