@@ -58,7 +58,8 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
         " floor and changes no file",
     )
     add = parser.add_argument_group("experiments, which need --print").add_argument
-    add("--quick", action="store_true", help="one run of each group, with short passes and fewer kills and queues")
+    quick_help = "one run of each group, or three if it misses a floor, with short passes and fewer kills and queues"
+    add("--quick", action="store_true", help=quick_help)
     add("--no-kafka", action="store_true", help="leave Apache Kafka out of the kafka-* and volume-* groups")
     add("--set", type=setting, action="append", metavar="NAME=VALUE", help="a broker setting; LOCKGATE_* is ignored")
     add("--shrink", type=int, metavar="N", help="divide sizes by N where possible, for a smoke test")
@@ -161,8 +162,10 @@ def compare_group(group: Group, context: Context, options: argparse.Namespace) -
 
 def run_group(group: Group, context: Context, options: argparse.Namespace, build: str) -> list[str]:
     """Returns a message for each missed floor."""
-    runs, reports = prepare(group, context, options), []
-    for run in range(1, runs + 1):
+    runs = prepare(group, context, options)
+    reports: list[Report] = []
+    while len(reports) < runs:
+        run = len(reports) + 1
         start, context.run = time.monotonic(), run
         reports.append(group.measure(context))
         latest = ", ".join(f"{figure.value:.3g}" for row in group.rows if (figure := row.read(reports[-1])))
@@ -171,6 +174,9 @@ def run_group(group: Group, context: Context, options: argparse.Namespace, build
             if digest(context.lockgate) != build:
                 raise BenchError(f"{context.lockgate} was replaced during the run; measure a copy of it")
             save(measured, build)
+        # A floor applies to a median, and a single short run is too noisy to stand for one.
+        if options.quick and not options.runs and page.may_be_noise(group, reports):
+            runs = page.MIN_RUNS
     print(page.printout(group, reports), end="", flush=True)
     if group is SWEEP:
         for (_, legend), points in plot.curves(reports).items():

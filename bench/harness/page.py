@@ -3,13 +3,15 @@
 import math
 import re
 import statistics
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from harness.model import Figure, Group, Report, Row, number
+from harness.model import Bound, Figure, Group, Report, Row, number
 from harness.process import BenchError
 
 HEADER = ("Workload", "Median", "Range", "Runs", "Goal", "Floor")
 MIN_RUNS = 3
+# The floor of a row that counts faults.
+NO_FAULTS = Bound("≤", 0)
 NOT_MEASURED = "Not measured"
 PRINTOUT_HEADER = ("Group", *HEADER, "Median run")
 
@@ -71,15 +73,29 @@ def render(row: Row, figures: Sequence[Figure]) -> list[str]:
     return [row.label, result, spread, str(len(figures)), goal, floor]
 
 
-def missed_floors(group: Group, reports: Sequence[Report]) -> list[str]:
-    """A message for each row whose median misses its floor."""
-    messages = []
+def misses(group: Group, reports: Sequence[Report]) -> Iterator[tuple[Row, Bound, Figure]]:
+    """Each row that misses its floor, with that floor and the result: the median, or the worst count of faults."""
     for row in group.rows:
-        if row.target and (figures := figures_of(row, reports)) and not row.target.floor.is_met(median_of(figures)):
-            result, detail = f"{median_of(figures):,.6g} {row.unit}".strip(), median_run(figures).detail
-            message = f"{row.label}: {result} misses the floor of {row.target.floor}"
-            messages.append(f"{message} ({detail})" if detail else message)
+        if row.target and (figures := figures_of(row, reports)):
+            floor = row.target.floor
+            result = figures[-1] if floor == NO_FAULTS else Figure(median_of(figures), median_run(figures).detail)
+            if not floor.is_met(result.value):
+                yield row, floor, result
+
+
+def missed_floors(group: Group, reports: Sequence[Report]) -> list[str]:
+    messages = []
+    for row, floor, result in misses(group, reports):
+        value = f"{result.value:,.6g} {row.unit}".strip()
+        message = f"{row.label}: {value} misses the floor of {floor}"
+        messages.append(f"{message} ({result.detail})" if result.detail else message)
     return messages
+
+
+def may_be_noise(group: Group, reports: Sequence[Report]) -> bool:
+    """Whether floors were missed, and more runs could meet them all."""
+    floors = [floor for _, floor, _ in misses(group, reports)]
+    return bool(floors) and NO_FAULTS not in floors
 
 
 def listing(groups: Sequence[Group]) -> str:

@@ -38,6 +38,7 @@ def test_a_missed_goal_is_shown_and_passes(capsys: Capture) -> None:
         (at_most(5, floor=20), (20,), 0),
         (at_most(5, floor=20), (20.1,), 1),
         (at_most(0), (1,), 1),
+        (at_most(0), (0, 1, 0), 1),
         (at_least(floor=3), (2,), 1),
         (at_least(1, floor=3), (2,), 1),
         (at_least(2, floor=1), (0.1, 1, 1), 0),
@@ -46,6 +47,23 @@ def test_a_missed_goal_is_shown_and_passes(capsys: Capture) -> None:
 )
 def test_the_median_must_meet_the_floor(target: Target, values: tuple[float, ...], code: int) -> None:
     assert run(group("a", target, *values)) == code
+
+
+@pytest.mark.parametrize(
+    ("target", "values", "arguments", "runs", "code"),
+    [
+        (at_least(1), (1, 0, 0), (), 1, 0),
+        (at_least(1), (0.5, 1, 1, 0), (), 3, 0),
+        (at_least(1), (0.5, 9, 0.5, 9), (), 3, 1),
+        (at_least(1), (0.5, 1, 1), ("--runs", "1"), 1, 1),
+        (at_most(0), (1, 0, 0), (), 1, 1),
+    ],
+)
+def test_a_quick_run_repeats_a_miss_that_is_not_a_fault(
+    target: Target, values: tuple[float, ...], arguments: tuple[str, ...], runs: int, code: int, capsys: Capture
+) -> None:
+    assert run(group("a", target, *values), arguments=("--print", "--quick", *arguments)) == code
+    assert capsys.readouterr().err.count("a, run ") == runs
 
 
 def test_all_groups_run_and_the_failures_come_last(capsys: Capture) -> None:
