@@ -78,9 +78,9 @@ RESTART = built_in(
     Row(
         "Restart after a kill (1,000 partitions, 1 GiB), against reading the files",
         work("the same, against the raw read"),
-        at_most(1.5, floor=7.5),
+        at_most(1.5, floor=10),
     ),
-    Row("… time beyond that read", work("restart after a kill"), at_most(2, floor=7), "s"),
+    Row("… time beyond that read", work("restart after a kill"), at_most(2, floor=5), "s"),
 )
 AMPLIFICATION = built_in(
     "amplification",
