@@ -81,13 +81,14 @@ impl Candidacy {
     }
 
     /// Campaigns almost immediately if this replica will deny the candidate its vote, by having a longer log or being
-    /// preferred. The candidate may have no other voter to ask.
+    /// preferred. The candidate may have no other voter to ask. An unanswered pre-vote is repeated, because the
+    /// candidate may still have been withholding its vote then.
     pub(super) fn campaign_early(&self, node: &mut RaftNode, members: &Configuration, theirs: Position, priority: i64) {
         let (rank, _) = self.rank(node, members);
         let raft = &mut node.raft;
         let order = (theirs.term.0, theirs.index.0).cmp(&(raft.raft_log.last_term(), raft.raft_log.last_index()));
         let is_better = order.is_lt() || order.is_eq() && priority < raft.priority;
-        if is_better && raft.state == StateRole::Follower {
+        if is_better && matches!(raft.state, StateRole::Follower | StateRole::PreCandidate) {
             let due = raft.randomized_election_timeout().saturating_sub(1 + rank);
             raft.election_elapsed = raft.election_elapsed.max(due);
         }

@@ -1,6 +1,7 @@
 //! The classic races, one each.
 
 use super::*;
+use crate::election::{ELECTION_TICKS_MAX, TICK_MS};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -420,6 +421,25 @@ fn when_a_leader_dies_the_preferred_one_of_the_others_leads() {
         cluster.run_ms(200);
         cluster.crash(old);
         assert_eq!(cluster.wait_for_leader_but(old), preferred, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_preferred_leader_repeats_its_pre_vote_when_a_delayed_voter_campaigns() {
+    const PAUSE_MS: u64 = 100;
+    for seed in 0..20 {
+        let (mut cluster, old) = three(seed);
+        let others = cluster.others(old);
+        let (preferred, delayed) = (others[0], others[1]);
+        cluster.prefer(preferred);
+        cluster.run_ms(200);
+        cluster.crash(old);
+        // It misses ticks, so it still withholds its vote when the preferred leader first asks.
+        let start = cluster.now;
+        cluster.node(delayed).busy_until = start + PAUSE_MS * MS;
+        assert_eq!(cluster.wait_for_leader_but(old), preferred, "seed {seed}");
+        let took_ms = (cluster.now - start) / MS;
+        assert!(took_ms < PAUSE_MS + ELECTION_TICKS_MAX as u64 * TICK_MS + 50, "seed {seed}: {took_ms} ms");
     }
 }
 
