@@ -32,9 +32,14 @@ impl<K: Copy + Eq + Hash, V> IdMap<K, V> {
         }
     }
 
+    /// Ids are mostly inserted in ascending order, and a pass over thousands of them looks them up in that order.
+    /// Trying the next position spares it a cache miss in the hash table for each.
     #[inline(never)]
     fn search(&self, id: K) -> Option<usize> {
-        self.entries.get_index_of(&id).inspect(|at| self.last.set(*at))
+        let next = self.last.get() + 1;
+        let is_next = self.entries.get_index(next).is_some_and(|(key, _)| *key == id);
+        let found = if is_next { Some(next) } else { self.entries.get_index_of(&id) };
+        found.inspect(|at| self.last.set(*at))
     }
 
     /// Whether the id has a value.

@@ -52,16 +52,21 @@ impl<'a> Health<'a> {
         let metrics = &mut outbox.metrics;
         let host = &raft.host;
         let partitions = self.partitions.awake();
-        let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
         metrics.partition.count = self.partitions.len() as u64;
-        metrics.partition.unsynced = count(Partition::needs_restart);
         metrics.replication.set_aside = self.set_aside.count() as u64;
         let dormant = self.partitions.dormant_totals();
-        metrics.partition.serving = count(|partition| partition.replica.is_serving()) + dormant.leaders;
-        metrics.partition.failed = count(|partition| partition.replica.is_failed());
-        metrics.partition.leaderless = self.leaderless(leaders).count() as u64;
-        metrics.logs.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
-        metrics.logs.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
+        metrics.partition.serving = dormant.leaders;
+        (metrics.partition.unsynced, metrics.partition.failed, metrics.partition.leaderless) = (0, 0, 0);
+        (metrics.logs.tail_bytes, metrics.logs.unflushed_bytes) = (0, 0);
+        // Thousands of partitions do not fit into the CPU's caches, so each pass has to load them again.
+        for partition in partitions.clone() {
+            metrics.partition.unsynced += u64::from(partition.needs_restart());
+            metrics.partition.serving += u64::from(partition.replica.is_serving());
+            metrics.partition.failed += u64::from(partition.replica.is_failed());
+            metrics.partition.leaderless += u64::from(is_leaderless(partition, leaders));
+            metrics.logs.tail_bytes += partition.log.tail_bytes();
+            metrics.logs.unflushed_bytes += partition.log.unflushed_bytes();
+        }
         metrics.reset_service_gauges();
         if env.shard == METADATA_SHARD {
             metrics.cache.memory_bytes = env.memory.caches.totals().bytes;
@@ -224,9 +229,7 @@ impl<'a> Health<'a> {
     }
 
     fn leaderless(&self, leaders: &Leaders) -> impl Iterator<Item = &Partition> {
-        self.partitions
-            .awake()
-            .filter(|partition| !partition.replica.is_serving() && leaders.of(partition.id).is_none())
+        self.partitions.awake().filter(|partition| is_leaderless(partition, leaders))
     }
 
     /// What this shard reports in the node's heartbeats.
@@ -268,6 +271,10 @@ impl<'a> Health<'a> {
             .filter(|partition| !partition.replica.is_failed() && !partition.replica.is_opening())
             .map(|p| p.id)
     }
+}
+
+fn is_leaderless(partition: &Partition, leaders: &Leaders) -> bool {
+    !partition.replica.is_serving() && leaders.of(partition.id).is_none()
 }
 
 fn resignation(raft: &Raft, partition: &Partition) -> Option<(PartitionId, Term)> {
