@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_engine::Input;
+use lockgate_engine::limits::MAINTAINED_PER_ROUND;
 use lockgate_engine_testkit::{Brokers, Cluster, Layout, Node, Rig, batch, pairs};
 use lockgate_wire::{ConnectionId, proto};
 
@@ -144,6 +145,29 @@ fn a_short_gap_in_the_view_lease_wakes_no_idle_partition() {
     rig.cluster.until(has_lease);
     let visits = rig.cluster.node(0).metrics(1).partition.maintained - before;
     assert!(visits < u64::from(PARTITIONS / 10), "{visits}");
+}
+
+#[test]
+fn a_gap_in_the_view_lease_spreads_its_visits_over_rounds() {
+    let per_round = MAINTAINED_PER_ROUND as u64;
+    let mut rig = Rig::new(Cluster::new(3, 2), 2_400);
+    rig.cluster.node(0).hold_mesh = true;
+    rig.cluster.until(|cluster| cluster.node(0).shards[1].probe().deleting_view().is_none());
+    let node = rig.cluster.node(0);
+    // A flush wakes every partition.
+    node.input(1, Input::Flush);
+    node.run();
+    let before = node.metrics(1).partition;
+    assert!(before.count > per_round + 100);
+
+    node.hold_mesh = false;
+    node.deliver_views();
+    let mut outputs = Vec::new();
+    node.shards[1].finish_round(node.now, &mut outputs);
+    assert_eq!(node.metrics(1).partition.maintained - before.maintained, per_round);
+    node.enqueue(1, outputs);
+    node.run();
+    assert!(node.metrics(1).partition.maintained - before.maintained >= before.count);
 }
 
 #[test]

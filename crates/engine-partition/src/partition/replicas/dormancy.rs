@@ -32,13 +32,13 @@ pub fn follow_woken(env: &Env, raft: &mut Raft, replicas: &mut Replicas) {
 
 /// Wakes the leaders of replicated partitions. Behind a slow link, a group stays quiesced without its lease.
 pub fn wake_replicated_leaders(replicas: &mut Replicas) {
-    replicas.wake(|one| one.dormant.is_some_and(|dormant| dormant.followers > 0));
+    replicas.wake_in_turn(|one| one.dormant.is_some_and(|dormant| dormant.followers > 0));
 }
 
 /// Visits the partitions that may have postponed work since the view lease `ended`. An overloaded node loses that lease
-/// too, so waking all of them would sustain the overload.
+/// too, so waking all of them, or visiting thousands in one round, would sustain the overload.
 pub fn wake_after_view_lease_gap(replicas: &mut Replicas, ended: MonoTime) {
-    replicas.wake(|one| one.dormant.is_none() || one.schedule.may_have_run_since(ended));
+    replicas.wake_in_turn(|one| one.dormant.is_none() || one.schedule.may_have_run_since(ended));
 }
 
 /// Wakes the partitions that may have to free space for their tenant or for the disk.

@@ -99,7 +99,12 @@ impl Replicas {
         self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
     }
 
-    /// The same for a condition that no dormant partition meets.
+    /// Like [`Self::wake`], but spreads the visits over as many rounds as keep each one short.
+    fn wake_in_turn(&mut self, matches: impl Fn(&Partition) -> bool) {
+        self.schedule.in_turn.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
+    }
+
+    /// Like [`Self::wake`], for a condition that no dormant partition meets.
     pub(super) fn schedule_awake(&mut self, matches: impl Fn(&Partition) -> bool) {
         self.schedule.dirty.extend(self.partitions.awake().filter(|partition| matches(partition)).map(|p| p.id));
     }
