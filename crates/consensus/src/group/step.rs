@@ -140,9 +140,11 @@ impl Group {
                 }
                 // A leader forfeits its lease when it requests a transfer, so its target may get the vote.
                 let may_vote = *election == Election::HandOver || *term < own || !peers.withholds_vote();
+                // The frequent queries of a replica in doubt have a stale term, and must not restart a pre-vote.
+                let may_hasten = *term > own || self.node.raft.state != StateRole::PreCandidate;
                 // Check the promise even for a stale term, which the library merely rejects: a lease may depend on this
                 // replica.
-                if *election == Election::Pre && !peers.withholds_vote() {
+                if *election == Election::Pre && may_hasten && !peers.withholds_vote() {
                     self.candidacy.campaign_early(&mut self.node, &self.records.live.configuration, *theirs, *priority);
                 }
                 return Ok(may_vote);
