@@ -21,11 +21,16 @@ const CURSORS: Limit = Limit {
 };
 
 impl Partition {
-    /// Whether it stays in the round.
+    /// Whether it needs another visit, if only to see whether its lease is back.
     #[inline]
     pub(crate) fn has_work(&self, raft: &Raft) -> bool {
+        self.lacks_lease || self.is_runnable(raft)
+    }
+
+    /// Whether it stays in the round.
+    #[inline]
+    pub(crate) fn is_runnable(&self, raft: &Raft) -> bool {
         self.stream.may_propose(raft, &self.replica)
-            || self.lacks_lease
             || self.readers.is_runnable()
             || self.has_runnable_service()
             || self.archiver.as_ref().is_some_and(|archiver| archiver.is_runnable())

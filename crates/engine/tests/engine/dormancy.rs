@@ -147,10 +147,19 @@ fn a_short_gap_in_the_view_lease_wakes_no_idle_partition() {
     assert!(visits < u64::from(PARTITIONS / 10), "{visits}");
 }
 
+/// Each topic has 900 partitions.
+fn with_topics(cluster: Cluster, count: usize) -> Rig {
+    let mut rig = Rig::new(cluster, 900);
+    for number in 1..count {
+        rig.cluster.create_topic(0, rig.connections[0], &format!("idle-{number}"), 900);
+    }
+    rig
+}
+
 #[test]
 fn a_gap_in_the_view_lease_spreads_its_visits_over_rounds() {
     let per_round = MAINTAINED_PER_ROUND as u64;
-    let mut rig = Rig::new(Cluster::new(3, 2), 2_400);
+    let mut rig = with_topics(Cluster::new(3, 2), 3);
     rig.cluster.node(0).hold_mesh = true;
     rig.cluster.until(|cluster| cluster.node(0).shards[1].probe().deleting_view().is_none());
     let node = rig.cluster.node(0);
@@ -168,6 +177,20 @@ fn a_gap_in_the_view_lease_spreads_its_visits_over_rounds() {
     node.enqueue(1, outputs);
     node.run();
     assert!(node.metrics(1).partition.maintained - before.maintained >= before.count);
+}
+
+#[test]
+fn a_round_polls_only_some_of_the_leaders_that_have_lost_their_leases() {
+    let per_round = MAINTAINED_PER_ROUND as u64;
+    let mut rig = with_topics(Cluster::new(3, 1), 4);
+    rig.cluster.advance(10_000);
+    rig.cluster.hold_links(0);
+    rig.cluster.advance(350);
+    let node = rig.cluster.node(0);
+    node.input(0, Input::Flush);
+    node.run();
+    assert!(node.metrics(0).partition.serving > per_round + 100);
+    assert_eq!(visits(node, |node| node.shards[0].finish_round(node.now, &mut Vec::new())), per_round);
 }
 
 #[test]

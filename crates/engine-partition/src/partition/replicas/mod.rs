@@ -196,6 +196,7 @@ impl Replicas {
     pub fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
         self.end_detached(env, outbox);
         self.schedule.collect_due(env.now.mono);
+        self.schedule.collect_turns();
         self.tails.evict(env, &mut self.partitions);
     }
 
@@ -380,7 +381,11 @@ impl Replicas {
             }
             self.schedule.set_due(id, partition.deadline(env.now.mono));
             self.followers.partitions.extend(partition.follower_reads.is_some().then_some(id));
-            let has_work = partition.has_work(raft);
+            // Long rounds cost thousands of leaders their leases, and polling all of them would keep the rounds long.
+            if partition.lacks_lease {
+                self.schedule.in_turn.insert(id);
+            }
+            let has_work = partition.is_runnable(raft);
             if !has_work && partition.waits_for_journal(raft) {
                 self.schedule.until_written.insert(id);
             }

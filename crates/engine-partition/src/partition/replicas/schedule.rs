@@ -17,7 +17,7 @@ pub(super) struct Schedule {
     pub(super) until_written: SortedIds,
     due: BTreeSet<(MonoTime, PartitionId)>,
     due_of: FxHashMap<PartitionId, MonoTime>,
-    /// Partitions that need a visit soon. They get what the due ones leave of a round.
+    /// Partitions that the next round visits, or a later one if there are thousands. They cause no round themselves.
     pub(super) in_turn: BTreeSet<PartitionId>,
     /// The last of them that was visited. Queueing all of them again must not starve those after it.
     last_turn: Option<PartitionId>,
@@ -99,26 +99,23 @@ impl Schedule {
     #[inline]
     pub(super) fn collect_due(&mut self, now: MonoTime) {
         for _ in 0..MAINTAINED_PER_ROUND {
-            let Some(partition) = self.take_due(now).or_else(|| self.take_turn()) else { return };
+            let Some(&(_, partition)) = self.due.first().filter(|(at, _)| *at <= now) else { return };
+            self.due.pop_first();
+            self.due_of.remove(&partition);
             self.dirty.insert(partition);
         }
     }
 
     #[inline]
-    fn take_due(&mut self, now: MonoTime) -> Option<PartitionId> {
-        let &(_, partition) = self.due.first().filter(|(at, _)| *at <= now)?;
-        self.due.pop_first();
-        self.due_of.remove(&partition);
-        Some(partition)
-    }
-
-    #[inline]
-    fn take_turn(&mut self) -> Option<PartitionId> {
-        let first = self.in_turn.first()?;
-        let later = self.last_turn.and_then(|last| self.in_turn.range((Excluded(last), Unbounded)).next());
-        let partition = *later.unwrap_or(first);
-        self.last_turn = Some(partition);
-        self.in_turn.take(&partition)
+    pub(super) fn collect_turns(&mut self) {
+        for _ in 0..MAINTAINED_PER_ROUND {
+            let Some(first) = self.in_turn.first() else { return };
+            let later = self.last_turn.and_then(|last| self.in_turn.range((Excluded(last), Unbounded)).next());
+            let partition = *later.unwrap_or(first);
+            self.in_turn.remove(&partition);
+            self.last_turn = Some(partition);
+            self.dirty.insert(partition);
+        }
     }
 
     pub(super) fn set_due(&mut self, id: PartitionId, at: Option<MonoTime>) {
@@ -142,7 +139,7 @@ impl Schedule {
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
-        if self.in_turn.is_empty() { self.due.first().map(|(at, _)| *at) } else { Some(MonoTime(0)) }
+        self.due.first().map(|(at, _)| *at)
     }
 }
 
@@ -162,19 +159,15 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_are_queued_in_every_round_take_turns_after_the_due_ones() {
-        let id = |partition| PartitionId { topic: TopicId(1), partition };
-        let count = 2 * MAINTAINED_PER_ROUND as u32;
-        let (mut schedule, mut visited) = (Schedule::default(), BTreeSet::new());
-        for _ in 0..3 {
-            schedule.in_turn.extend((0..count).map(id));
-            assert_eq!(schedule.deadline(), Some(MonoTime(0)));
-            schedule.set_due(id(count), Some(MonoTime(1)));
-            schedule.collect_due(MonoTime(1));
-            let round = schedule.dirty.take();
-            assert_eq!((round.len(), round.last()), (MAINTAINED_PER_ROUND, Some(&id(count))));
-            visited.extend(round);
-        }
-        assert!(visited.into_iter().eq((0..=count).map(id)));
+    fn partitions_that_are_queued_in_every_round_take_turns() {
+        let ids = (0..2 * MAINTAINED_PER_ROUND as u32).map(|partition| PartitionId { topic: TopicId(1), partition });
+        let mut schedule = Schedule::default();
+        let rounds = [(); 2].map(|()| {
+            schedule.in_turn.extend(ids.clone());
+            schedule.collect_turns();
+            schedule.dirty.take()
+        });
+        assert_eq!(rounds[0].len(), MAINTAINED_PER_ROUND);
+        assert!(rounds.into_iter().flatten().eq(ids));
     }
 }
