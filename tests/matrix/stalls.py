@@ -51,7 +51,8 @@ KNOWN_STALLS = (
     Stall(
         ("kafkajs",),
         (Fault.STOP, Fault.KILL),
-        70,
+        # With its defaults, six random pauses take up to 49 s. Seven fetches from other brokers each wait up to 5 s.
+        85,
         "A consumer retries the old broker with growing pauses, and only then restarts.",
     ),
     Stall(
