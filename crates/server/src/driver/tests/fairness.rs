@@ -38,6 +38,9 @@ pub(super) fn peers_are_read_before_clients<K: Kernel>(mut world: World<K>) {
 pub(super) fn a_deferred_client_counts_as_alive<K: Kernel>(mut world: World<K>) {
     let mut clients: Vec<(ConnectionId, TcpStream)> = (0..3).map(|_| world.connect()).collect();
     send_at_once(&mut world, &mut clients);
+    // A preempted earlier round may have reported skipped clients, which suppresses the next report for a while.
+    world.ahead_ms += 1_000;
+    world.recorder.progressed = 0;
     world.recorder.busy = MAX_ROUND;
     world.until("all frames", |recorder| recorder.frames.len() == clients.len());
     assert!(world.recorder.progressed >= 2, "two wait for the second round");
